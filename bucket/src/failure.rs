@@ -20,7 +20,7 @@ pub(crate) struct Answer {
 
 impl Answer {
     /// The text of an element of the XML body.
-    pub fn element(&self, name: &str) -> Option<&str> {
+    pub(crate) fn element(&self, name: &str) -> Option<&str> {
         element(&self.body, name)
     }
 

@@ -44,7 +44,7 @@ pub(crate) enum Dialect {
 
 impl Dialect {
     /// The object's own headers among those of a response.
-    pub fn read(self, response: &HeaderMap) -> Headers {
+    pub(crate) fn read(self, response: &HeaderMap) -> Headers {
         let own = |header: &HeaderName| {
             let values: Vec<&[u8]> = response.get_all(header).iter().map(HeaderValue::as_bytes).collect();
             let header = header.as_str();
@@ -79,7 +79,7 @@ impl Dialect {
     }
 
     /// The header that stores a saved one, if there is one. `prefix` starts those of user metadata.
-    pub fn write(self, prefix: &str, name: &str, value: &str) -> Option<(HeaderName, HeaderValue)> {
+    pub(crate) fn write(self, prefix: &str, name: &str, value: &str) -> Option<(HeaderName, HeaderValue)> {
         let mut bytes = original(name, value);
         let user = name.strip_prefix(USER);
         match self {
@@ -103,7 +103,7 @@ impl Dialect {
     }
 
     /// The name of a header that is missing, extra or different in `found`.
-    pub fn difference(self, wanted: &Headers, found: &Headers) -> Option<String> {
+    pub(crate) fn difference(self, wanted: &Headers, found: &Headers) -> Option<String> {
         let meaning = |name: &str, value: &str| match decode_words(value) {
             Some(decoded) if self == Dialect::Amazon && name.starts_with(USER) => decoded,
             _ => original(name, value),

@@ -109,10 +109,10 @@ pub(crate) enum Encoding {
 }
 
 impl Encoding {
-    pub const ALL: [Encoding; 3] = [Encoding::Form, Encoding::Percent, Encoding::Plain];
+    pub(crate) const ALL: [Encoding; 3] = [Encoding::Form, Encoding::Percent, Encoding::Plain];
 
     /// The text of `EncodingType`. Servers know only the first; the transport corrects it.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Encoding::Form => "url",
             Encoding::Percent => "percent",
@@ -121,13 +121,13 @@ impl Encoding {
     }
 
     /// The one that a page declares.
-    pub fn of(page: &Fields) -> Self {
+    pub(crate) fn of(page: &Fields) -> Self {
         let is_declared =
             |encoding: &Self| page.get("EncodingType").is_some_and(|name| name == encoding.name());
         Self::ALL.into_iter().find(is_declared).unwrap_or(Encoding::Plain)
     }
 
-    pub fn decode(self, key: &str) -> Vec<u8> {
+    pub(crate) fn decode(self, key: &str) -> Vec<u8> {
         match self {
             Encoding::Form => percent_decode_str(&key.replace('+', " ")).collect(),
             Encoding::Percent => percent_decode_str(key).collect(),

@@ -5,7 +5,7 @@ use crate::exact::{ExactKeys, Extra, Learned, path_of};
 use crate::failure;
 use crate::headers::{Dialect, UNSAVED};
 use crate::listing::Page;
-use crate::provider::{BucketOptions, BucketUrl, Connected, Provider, connect_through};
+use crate::provider::{BucketOptions, Connected, Provider, connect_through};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
@@ -64,20 +64,6 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// Connects with the endpoint and credentials of `env`. Sends no request to the bucket.
-    pub fn connect(
-        provider: Provider,
-        name: &str,
-        env: &Environment,
-    ) -> BoxFuture<'static, io::Result<Self>> {
-        let url = BucketUrl { provider, bucket: name.into(), prefix: String::new() };
-        let allow_http = provider.allows_http(env);
-        Self::connect_with(
-            BucketOptions { url, endpoint: None, region: None, account: None, allow_http },
-            env.clone(),
-        )
-    }
-
     /// Like [`Bucket::connect`], with options that override `env`. Their prefix is ignored.
     pub fn connect_with(options: BucketOptions, env: Environment) -> BoxFuture<'static, io::Result<Self>> {
         Box::pin(async move {

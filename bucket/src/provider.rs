@@ -45,7 +45,7 @@ impl Provider {
     }
 
     /// Whether the environment allows its endpoint to use plain HTTP.
-    pub fn allows_http(self, env: &Environment) -> bool {
+    pub(crate) fn allows_http(self, env: &Environment) -> bool {
         let allowed = env.get(&format!("{}ALLOW_HTTP", self.variable_prefix()));
         allowed.is_some_and(|value| ["1", "true", "on", "yes", "y"].contains(&&*value.to_lowercase()))
     }

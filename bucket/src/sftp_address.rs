@@ -38,7 +38,7 @@ impl SftpAddress {
     }
 
     /// The command with which the user can log in there.
-    pub fn login_command(&self) -> String {
+    pub(crate) fn login_command(&self) -> String {
         let port = self.port.map(|port| format!(" -P {port}")).unwrap_or_default();
         format!("sftp{port} {}", self.account())
     }

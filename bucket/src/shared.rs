@@ -9,12 +9,12 @@ type Key = (Option<Id>, String);
 pub(crate) struct Shared<T>(Mutex<Vec<(Key, Weak<T>)>>);
 
 impl<T> Shared<T> {
-    pub const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Shared(Mutex::new(Vec::new()))
     }
 
     /// The client with these `settings`.
-    pub fn get_or_create<E>(
+    pub(crate) fn get_or_create<E>(
         &self,
         settings: String,
         create: impl FnOnce() -> Result<T, E>,

@@ -610,7 +610,7 @@ pub enum StoreListing {
 /// Awaits a second node's answer, for cases where a single, possibly compromised node is not
 /// trusted. Returns `None` if no other node can answer: honest nodes can also be unreachable or cut
 /// off from the quorum.
-pub async fn await_confirmation<T>(answer: impl Future<Output = Result<T>>) -> Result<Option<T>> {
+pub(crate) async fn await_confirmation<T>(answer: impl Future<Output = Result<T>>) -> Result<Option<T>> {
     match tokio::time::timeout(Duration::from_millis(CONFIRMATION_WAIT_MS), answer).await {
         Err(_) | Ok(Err(Error::Unreachable { .. } | Error::NoQuorum { .. } | Error::Credential(_))) => {
             tracing::warn!("no second node is available to confirm the answer; trusting one node");

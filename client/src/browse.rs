@@ -34,7 +34,7 @@ pub async fn entry(
 }
 
 /// Returns up to `limit` entries of a directory after the first `skip`, which are not read.
-pub async fn page(
+pub(crate) async fn page(
     source: Arc<dyn ChunkSource>,
     snapshot: &Snapshot,
     path: &[u8],

@@ -21,24 +21,24 @@ pub(crate) struct Budget(usize);
 
 impl Budget {
     /// For a pipeline that is not told of its processors.
-    pub const LEAST: Budget = Budget(PROCESSORS_BASE);
+    pub(crate) const LEAST: Budget = Budget(PROCESSORS_BASE);
 
     pub fn of(compute: &dyn Compute) -> Self {
         Budget(compute.width().clamp(1, PROCESSORS_BASE + ADDED_BYTES_MAX / PROCESSOR_BYTES))
     }
 
     /// Jobs that a stage runs at once.
-    pub fn jobs(self) -> usize {
+    pub(crate) fn jobs(self) -> usize {
         self.0
     }
 
     /// Plaintext that a stage needs to keep its jobs busy.
-    pub const fn plaintext_bytes(self) -> usize {
+    pub(crate) const fn plaintext_bytes(self) -> usize {
         (if self.0 > PROCESSORS_BASE { self.0 } else { PROCESSORS_BASE }) * PLAINTEXT_BYTES
     }
 
     /// Packs in flight beyond the two that a small machine has.
-    pub fn extra_packs(self) -> usize {
+    pub(crate) fn extra_packs(self) -> usize {
         self.0.saturating_sub(PROCESSORS_BASE).div_ceil(PROCESSORS_PER_PACK)
     }
 }

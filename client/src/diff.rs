@@ -100,7 +100,7 @@ pub struct Side<'a> {
 /// Compares two directories, calling `each` for every difference in path order. Attribute-only
 /// changes are reported if `attributes` is set. An unreadable directory does not stop the walk; its
 /// error is returned at the end.
-pub async fn diff(
+pub(crate) async fn diff(
     source: Arc<dyn ChunkSource>,
     (one, other): (Side<'_>, Side<'_>),
     attributes: bool,

@@ -2,7 +2,6 @@
 //! with the cause and the next step, and maps to a command-line exit code.
 
 use farshore_core::id::{Ordinal, PackId, SessionId, SnapshotId};
-use farshore_core::retry::Retry;
 use std::fmt;
 use std::sync::Arc;
 
@@ -230,22 +229,6 @@ impl Error {
             _ => true,
         }
     }
-
-    /// Returns whether retrying can help.
-    pub fn retry(&self) -> Retry {
-        match self {
-            Error::Unreachable { .. }
-            | Error::NoQuorum { .. }
-            | Error::BelowFloor(_)
-            | Error::SessionEnded(_)
-            | Error::ChunksGone(_)
-            | Error::LaterKeys { .. }
-            | Error::Unreadable { .. }
-            | Error::CopyIncomplete { .. } => Retry::Later,
-            Error::At { why, .. } => why.retry(),
-            _ => Retry::Never,
-        }
-    }
 }
 
 #[cfg(test)]
@@ -281,16 +264,5 @@ mod tests {
     fn unreachable_names_every_endpoint() {
         let error = Error::Unreachable { tried: vec!["a:1".into(), "b:2".into()], last: "timed out".into() };
         assert!(error.to_string().contains("a:1, b:2"));
-        assert_eq!(error.retry(), Retry::Later);
-    }
-
-    /// An error whose message says to run the command again must be classified as retryable.
-    #[test]
-    fn what_says_to_run_it_again_may_be_tried_again() {
-        let later = Error::LaterKeys { what: "x".into(), epoch: 1 };
-        for error in [Error::SessionEnded(SessionId([1; 16])), Error::ChunksGone(Vec::new()), later] {
-            assert_eq!(error.retry(), Retry::Later, "{error}");
-        }
-        assert_eq!(Error::WrongPassword("x".into()).retry(), Retry::Never);
     }
 }

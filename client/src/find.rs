@@ -90,7 +90,7 @@ impl Finder {
                         each(ListedEntry::new(absolute(&RelPath::root(), &path), entry));
                     }
                 }
-                Step::Leave(_) => {
+                Step::Leave => {
                     if let Some((path, root, false)) = inside.pop()
                         && self.no_match.len() < NO_MATCH_DIRS_MAX
                     {

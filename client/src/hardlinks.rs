@@ -25,7 +25,7 @@ pub struct HardLinks {
 
 impl HardLinks {
     /// Returns the first path of this inode if it was seen before; otherwise records it.
-    pub fn first_name(&mut self, path: &RelPath, meta: &Meta, node: &Node) -> Option<RelPath> {
+    pub(crate) fn first_name(&mut self, path: &RelPath, meta: &Meta, node: &Node) -> Option<RelPath> {
         if !may_have_links(meta, node) {
             return None;
         }
@@ -46,6 +46,6 @@ impl HardLinks {
 
 /// Returns whether an entry may have other hard links. A directory's link count does not indicate
 /// any.
-pub fn may_have_links(meta: &Meta, node: &Node) -> bool {
+pub(crate) fn may_have_links(meta: &Meta, node: &Node) -> bool {
     meta.nlink > 1 && !matches!(node, Node::Dir { .. })
 }

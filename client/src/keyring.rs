@@ -27,11 +27,11 @@ impl KeyRing {
         KeyRing { api, name, keys, unlocked: Mutex::new(unlocked), missing_epoch: AtomicU32::new(0) }
     }
     /// Returns the keys. All clones share newly loaded epochs.
-    pub fn keys(&self) -> &RepoKeys {
+    pub(crate) fn keys(&self) -> &RepoKeys {
         &self.keys
     }
     /// Switches to another slot.
-    pub fn use_slot(&self, unlocked: Unlocked) {
+    pub(crate) fn use_slot(&self, unlocked: Unlocked) {
         *self.unlocked.lock().unwrap_or_else(PoisonError::into_inner) = unlocked;
     }
     pub(crate) fn unlocked(&self) -> Unlocked {
@@ -40,7 +40,7 @@ impl KeyRing {
 
     /// Reloads the repository's record and loads any new epochs. Returns the record and our slot's
     /// current content.
-    pub async fn reload(&self) -> Result<(RepoRecord, Unlocked)> {
+    pub(crate) async fn reload(&self) -> Result<(RepoRecord, Unlocked)> {
         let records = fetch_records(self.api.as_ref(), &self.name).await?;
         newest(records, |record| self.learn_from(record))
     }
@@ -58,7 +58,7 @@ impl KeyRing {
     }
 
     /// Loads newer keys if `error` calls for them. Returns whether a retry can now succeed.
-    pub async fn learn_for(&self, error: &Error) -> bool {
+    pub(crate) async fn learn_for(&self, error: &Error) -> bool {
         let Error::LaterKeys { epoch, .. } = error else { return false };
         if self.keys.epoch() >= *epoch {
             return true;
@@ -78,7 +78,7 @@ impl KeyRing {
     }
 
     /// Runs `ask`, and retries it once if newer keys had to be loaded.
-    pub async fn with_keys<T, F: Future<Output = Result<T>>>(&self, ask: impl Fn() -> F) -> Result<T> {
+    pub(crate) async fn with_keys<T, F: Future<Output = Result<T>>>(&self, ask: impl Fn() -> F) -> Result<T> {
         match ask().await {
             Err(error) if self.learn_for(&error).await => ask().await,
             done => done,
@@ -88,7 +88,7 @@ impl KeyRing {
 
 /// Fetches a repository's record from one node and, if possible, from a second one. A compromised
 /// node could serve the record from before a key was removed. [`newest`] chooses between them.
-pub async fn fetch_records(api: &dyn CatalogueApi, name: &Name) -> Result<Vec<RepoRecord>> {
+pub(crate) async fn fetch_records(api: &dyn CatalogueApi, name: &Name) -> Result<Vec<RepoRecord>> {
     let confirm = async |others: Option<Arc<dyn CatalogueApi>>| match others {
         Some(others) => await_confirmation(others.get_repository(name)).await,
         None => Ok(None),
@@ -103,7 +103,7 @@ pub async fn fetch_records(api: &dyn CatalogueApi, name: &Name) -> Result<Vec<Re
 
 /// Picks the record with the newest key epoch; on a tie, the last one. `open` returns a
 /// record's epoch and the value to return with it.
-pub fn newest<T>(
+pub(crate) fn newest<T>(
     records: Vec<RepoRecord>,
     open: impl Fn(&RepoRecord) -> Result<(u16, T)>,
 ) -> Result<(RepoRecord, T)> {

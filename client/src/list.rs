@@ -16,7 +16,7 @@ use farshore_core::retention::BackupResult;
 use std::sync::Arc;
 
 /// Minimum length of a snapshot id prefix.
-pub const SHORT_ID_DIGITS_MIN: usize = 4;
+const SHORT_ID_DIGITS_MIN: usize = 4;
 /// The name of the newest snapshot whose run has not failed.
 pub const LATEST: &str = "latest";
 /// Maximum number of unreadable snapshots named in a notice.
@@ -139,7 +139,7 @@ pub async fn snapshots(api: &dyn CatalogueApi, ring: &KeyRing, filter: &Filter) 
 }
 
 /// Lists the snapshots in the trash.
-pub async fn trash(api: &dyn CatalogueApi, ring: &KeyRing, filter: &Filter) -> Result<Listing> {
+pub(crate) async fn trash(api: &dyn CatalogueApi, ring: &KeyRing, filter: &Filter) -> Result<Listing> {
     let repo = ring.keys().repo();
     by_date(api, repo, open_listing(ring, &records(api, repo, true).await?, filter).await).await
 }
@@ -154,7 +154,7 @@ async fn by_date(api: &dyn CatalogueApi, repo: RepoId, mut listing: Listing) -> 
 }
 
 /// Lists the checkpoints of unfinished backups. Like snapshots, they keep their data alive.
-pub async fn checkpoints(api: &dyn CatalogueApi, ring: &KeyRing, filter: &Filter) -> Result<Listing> {
+pub(crate) async fn checkpoints(api: &dyn CatalogueApi, ring: &KeyRing, filter: &Filter) -> Result<Listing> {
     let mut listed = records(api, ring.keys().repo(), false).await?;
     listed.retain(|(record, _)| record.label.partial);
     Ok(open_listing(ring, &listed, filter).await)
@@ -194,7 +194,7 @@ fn open_sorted(keys: &RepoKeys, listed: &[Listed], filter: &Filter) -> (Listing,
 
 /// Resolves an id prefix among the snapshots that match the filter. Opens only those with that
 /// prefix.
-pub async fn resolve(
+pub(crate) async fn resolve(
     api: &dyn CatalogueApi,
     keys: &RepoKeys,
     name: &str,
@@ -296,7 +296,7 @@ fn id_prefix(name: &str) -> Result<String> {
 
 /// The result of looking up a path in a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Spot {
+pub(crate) enum Spot {
     /// A directory or the snapshot's root, given by its top tree node.
     Dir(ChunkId),
     /// Anything else.
@@ -304,7 +304,7 @@ pub enum Spot {
 }
 
 /// Looks up a path in a snapshot.
-pub async fn find(source: &dyn ChunkSource, snapshot: &Snapshot, path: &[u8]) -> Result<Spot> {
+pub(crate) async fn find(source: &dyn ChunkSource, snapshot: &Snapshot, path: &[u8]) -> Result<Spot> {
     let missing =
         || Error::PathMissing { snapshot: snapshot.id, path: String::from_utf8_lossy(path).into_owned() };
     let mut spot = Spot::Dir(snapshot.info.root);
@@ -367,7 +367,7 @@ pub async fn ls(
                 }
                 each(ListedEntry::new(absolute(&base, &path), entry));
             }
-            Step::Leave(_) => {}
+            Step::Leave => {}
             Step::Broken(_, error) => broken = broken.or(Some(error)),
         }
     }
@@ -375,7 +375,7 @@ pub async fn ls(
 }
 
 /// Returns the absolute path in the snapshot of an entry below `base`.
-pub fn absolute(base: &RelPath, below: &RelPath) -> Vec<u8> {
+pub(crate) fn absolute(base: &RelPath, below: &RelPath) -> Vec<u8> {
     let mut path = Vec::new();
     for part in base.parts().chain(below.parts()) {
         path.push(b'/');

@@ -55,7 +55,7 @@ pub(crate) async fn for_each_chunk(
                     _ => continue,
                 },
                 Step::Broken(path, error) => (path, Err(error)),
-                Step::Leave(_) => continue,
+                Step::Leave => continue,
             };
             match walked {
                 Err(error) if error.is_of_data() => {

@@ -39,22 +39,22 @@ impl PathMap {
 
 impl<T> PathMap<T> {
     /// The innermost key that is this path or lies above it.
-    pub fn holder<'a>(&self, path: &'a [u8]) -> Option<&'a [u8]> {
+    pub(crate) fn holder<'a>(&self, path: &'a [u8]) -> Option<&'a [u8]> {
         ancestors(path).take_while(|_| !self.0.is_empty()).find(|dir| self.0.contains_key(*dir))
     }
 
     /// The keys below a directory, without its own.
-    pub fn below(&self, dir: &[u8]) -> impl Iterator<Item = &[u8]> + use<'_, T> {
+    pub(crate) fn below(&self, dir: &[u8]) -> impl Iterator<Item = &[u8]> + use<'_, T> {
         let prefix = join(dir, b"");
         let later = self.0.range(prefix.clone()..).map(|(path, _)| &path[..]);
         later.take_while(move |path| path.starts_with(&prefix)).filter(|path| *path != b"/")
     }
 
-    pub fn has_below(&self, dir: &[u8]) -> bool {
+    pub(crate) fn has_below(&self, dir: &[u8]) -> bool {
         !self.0.is_empty() && self.below(dir).next().is_some()
     }
 
-    pub fn overlaps(&self, path: &[u8]) -> bool {
+    pub(crate) fn overlaps(&self, path: &[u8]) -> bool {
         self.holder(path).is_some() || self.has_below(path)
     }
 }
@@ -68,7 +68,7 @@ pub(crate) struct BoundedPaths {
 }
 
 impl BoundedPaths {
-    pub fn add(&mut self, path: Vec<u8>, bytes_max: usize) {
+    pub(crate) fn add(&mut self, path: Vec<u8>, bytes_max: usize) {
         if ancestors(&path).any(|dir| self.all.0.get(dir).is_some_and(|is_merged| *is_merged || dir == path))
         {
             return;
@@ -99,7 +99,7 @@ impl BoundedPaths {
         true
     }
 
-    pub fn overlaps(&self, path: &[u8]) -> bool {
+    pub(crate) fn overlaps(&self, path: &[u8]) -> bool {
         self.all.overlaps(path)
     }
 
@@ -114,7 +114,7 @@ impl BoundedPaths {
     }
 
     /// All that lie within no other.
-    pub fn outermost(&self) -> Vec<Vec<u8>> {
+    pub(crate) fn outermost(&self) -> Vec<Vec<u8>> {
         let is_inner = |path: &[u8]| ancestors(path).skip(1).any(|dir| self.all.0.contains_key(dir));
         self.all.0.keys().filter(|path| !is_inner(path)).cloned().collect()
     }

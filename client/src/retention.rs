@@ -14,11 +14,9 @@ pub use {
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
 use crate::list::Snapshot;
-use crate::snapshot_index::{Saved, SnapshotIndex};
 use farshore_core::catalogue::RepoSettings;
 use farshore_core::id::SnapshotId;
 use farshore_core::retention_planner::Hold;
-use plan::{Selection, plan_selection};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -207,7 +205,7 @@ pub struct Keep {
 
 impl Keep {
     /// Returns the policy with all tags hashed.
-    pub fn hashed(&self, keys: &RepoKeys) -> Policy {
+    pub(crate) fn hashed(&self, keys: &RepoKeys) -> Policy {
         let mut policy = self.policy.clone();
         let named = |list: &Vec<String>| {
             list.iter().filter(|tag| !tag.is_empty()).map(|tag| TagHash(keys.tag(tag))).collect()
@@ -221,20 +219,6 @@ impl Keep {
 pub fn stored(settings: &RepoSettings) -> Result<Option<Policy>> {
     let parse = |text: &str| text.parse().map_err(|e| Error::corrupt("stored retention policy", e));
     settings.retention.as_deref().map(parse).transpose()
-}
-
-/// Evaluates a policy. Snapshots kept by the repository's stored policy are always kept, so that a
-/// job's short retention cannot undercut a longer one. It knows no dates that administrators gave, so
-/// prefer `Repository::plan_forget`.
-pub fn plan(
-    keys: &RepoKeys,
-    keep: &Keep,
-    snapshots: Vec<Snapshot>,
-    settings: &RepoSettings,
-    now_ms: u64,
-) -> Result<ForgetPlan> {
-    let saved = snapshots.into_iter().map(|one| Saved::new(one, Default::default(), &Dates::default()));
-    plan_selection(keys, keep, &SnapshotIndex::new(saved.collect()), &Selection::default(), settings, now_ms)
 }
 
 /// A snapshot's own lock and its repository's.
@@ -251,7 +235,7 @@ pub fn lock_of(snapshot: &Snapshot, settings: &RepoSettings, now_ms: u64) -> Opt
 
 /// Returns when the last lock of a snapshot or its repository expires. `bypass` ignores governance
 /// locks.
-pub fn locked_until_ms(snapshot: &Snapshot, settings: &RepoSettings, bypass: bool) -> Option<u64> {
+pub(crate) fn locked_until_ms(snapshot: &Snapshot, settings: &RepoSettings, bypass: bool) -> Option<u64> {
     let binding = locks(snapshot, settings).filter(|lock| !(bypass && lock.mode == LockMode::Governance));
     binding.map(|lock| lock.until_ms).max()
 }

@@ -35,36 +35,21 @@ pub struct Select {
 
 impl Select {
     /// Compiles the patterns. Do that once to test many paths.
-    pub fn compile(&self) -> Selector {
+    pub(crate) fn compile(&self) -> Selector {
         let include = PatternList::new(&self.include);
         let exclude = PatternList::new(&self.exclude);
         Selector { include, exclude, sample: self.sample }
     }
 
     /// See [`Selector::admits`].
-    pub fn admits(&self, path: &RelPath) -> bool {
+    pub(crate) fn admits(&self, path: &RelPath) -> bool {
         self.compile().admits(path)
-    }
-
-    /// See [`Selector::draws`].
-    pub fn draws(&self, path: &RelPath) -> bool {
-        self.sample.is_none_or(|sample| sample.draws(path))
-    }
-
-    /// See [`Selector::may_contain`].
-    pub fn may_contain(&self, dir: &RelPath) -> bool {
-        self.compile().may_contain(dir)
-    }
-
-    /// See [`Selector::may_exclude_below`].
-    pub fn may_exclude_below(&self, dir: &RelPath) -> bool {
-        self.compile().may_exclude_below(dir)
     }
 }
 
 /// A compiled [`Select`].
 #[derive(Clone, Debug)]
-pub struct Selector {
+pub(crate) struct Selector {
     include: PatternList,
     exclude: PatternList,
     sample: Option<Sample>,
@@ -72,7 +57,7 @@ pub struct Selector {
 
 impl Selector {
     /// Whether the entry at a path is wanted.
-    pub fn admits(&self, path: &RelPath) -> bool {
+    pub(crate) fn admits(&self, path: &RelPath) -> bool {
         let parts: Vec<&[u8]> = path.parts().collect();
         (self.include.is_empty() || self.include.matches(&parts)) && !self.exclude.matches(&parts)
     }
@@ -83,19 +68,14 @@ impl Selector {
     }
 
     /// Whether a file is in the sample.
-    pub fn draws(&self, path: &RelPath) -> bool {
+    pub(crate) fn draws(&self, path: &RelPath) -> bool {
         self.sample.is_none_or(|sample| sample.draws(path))
     }
 
     /// Whether a directory must be entered: it is wanted, or something below it may be.
-    pub fn may_contain(&self, dir: &RelPath) -> bool {
+    pub(crate) fn may_contain(&self, dir: &RelPath) -> bool {
         let parts: Vec<&[u8]> = dir.parts().collect();
         (self.include.is_empty() || self.include.may_match_within(&parts)) && !self.exclude.matches(&parts)
-    }
-
-    /// Whether something below a wanted directory may be left out.
-    pub fn may_exclude_below(&self, dir: &RelPath) -> bool {
-        self.include.has_negation() || self.exclude.may_match_within(&dir.parts().collect::<Vec<_>>())
     }
 }
 
@@ -108,11 +88,11 @@ mod tests {
         RelPath::from_path(text.as_bytes()).unwrap()
     }
 
-    fn select(include: &[&str], exclude: &[&str]) -> Select {
+    fn select(include: &[&str], exclude: &[&str]) -> Selector {
         let parse = |texts: &[&str]| {
             texts.iter().map(|text| Pattern::parse(text.as_bytes(), Case::Kept).unwrap()).collect()
         };
-        Select { include: parse(include), exclude: parse(exclude), sample: None }
+        Select { include: parse(include), exclude: parse(exclude), sample: None }.compile()
     }
 
     #[test]
@@ -130,7 +110,7 @@ mod tests {
         assert!(select.admits(&path("a/b/c.txt")) && select.admits(&path("c.txt")));
         assert!(!select.admits(&path("a/tmp/c.txt")) && !select.admits(&path("a/c.txx")));
         assert!(select.may_contain(&path("a/b")) && !select.may_contain(&path("a/tmp")));
-        assert!(Select::default().admits(&path("x")) && Select::default().may_contain(&path("x")));
+        assert!(Select::default().admits(&path("x")) && Select::default().compile().may_contain(&path("x")));
     }
 
     #[test]

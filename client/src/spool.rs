@@ -33,7 +33,7 @@ impl<T: Clone + Serialize + DeserializeOwned> Spool<T> {
         self.ends.len() * BLOCK_RECORDS + self.open.len()
     }
 
-    pub fn push(&mut self, record: T) -> io::Result<()> {
+    pub(crate) fn push(&mut self, record: T) -> io::Result<()> {
         self.open.push(record);
         if self.open.len() == BLOCK_RECORDS {
             self.tail.extend(postcard::to_vec(&std::mem::take(&mut self.open)).map_err(io::Error::other)?);
@@ -74,7 +74,7 @@ impl<T: Clone + Serialize + DeserializeOwned> Cursor<T> {
     }
 
     /// The record with this number, which must exist.
-    pub fn get(&mut self, spool: &Spool<T>, at: usize) -> io::Result<&T> {
+    pub(crate) fn get(&mut self, spool: &Spool<T>, at: usize) -> io::Result<&T> {
         let number = at / BLOCK_RECORDS;
         let block = match self.0.take() {
             Some((kept, block)) if kept == number => block,

@@ -101,7 +101,7 @@ impl Repository {
                             chunks.stored().iter().for_each(|stored| trees.record(stored.id));
                         }
                     }
-                    Step::Entry(..) | Step::Leave(_) => {}
+                    Step::Entry(..) | Step::Leave => {}
                     Step::Broken(_, error) => return Err(error),
                 }
             }
@@ -182,7 +182,7 @@ impl Count<'_> {
         while let Some(step) = walk.next().await {
             match step {
                 Step::Entry(_, entry) => self.entry(&entry).await?,
-                Step::Leave(_) => {}
+                Step::Leave => {}
                 Step::Broken(_, error) => return Err(error),
             }
         }

@@ -42,7 +42,11 @@ type Found = std::result::Result<Option<Entry>, Arc<Error>>;
 /// Looks `path` up in each snapshot, and folds equal contents into one version. Two directories are
 /// equal if all entries below them are, attributes and bundles included. `snapshots` must be sorted
 /// oldest first.
-pub async fn versions(source: &dyn ChunkSource, snapshots: &[Snapshot], path: &[u8]) -> Result<Versions> {
+pub(crate) async fn versions(
+    source: &dyn ChunkSource,
+    snapshots: &[Snapshot],
+    path: &[u8],
+) -> Result<Versions> {
     let path = RelPath::from_path(path).map_err(|e| Error::Invalid(e.to_string()))?;
     let Some((parent, name)) = path.split() else {
         return Err(Error::Invalid("the root has no versions: name a file or directory below it".into()));

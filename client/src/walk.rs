@@ -14,18 +14,18 @@ use std::sync::Arc;
 /// One step of a walk.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "most steps are entries")]
-pub enum Step {
+pub(crate) enum Step {
     /// An entry. If it is a directory its contents follow, then [`Step::Leave`], unless the walk is
     /// told to skip it.
     Entry(RelPath, Entry),
     /// The directory has no further entries.
-    Leave(RelPath),
+    Leave,
     /// The rest of this directory cannot be read.
     Broken(RelPath, Error),
 }
 
 /// A walk below one directory.
-pub struct Walk {
+pub(crate) struct Walk {
     source: Arc<dyn ChunkSource>,
     open: Vec<(RelPath, DirIter)>,
     /// The directory just returned, which the next step enters.
@@ -37,23 +37,23 @@ pub struct Walk {
 impl Walk {
     /// Walks the entries of the directory `root`; their paths are relative to it. The root itself
     /// is not reported.
-    pub fn new(source: Arc<dyn ChunkSource>, root: ChunkId) -> Self {
+    pub(crate) fn new(source: Arc<dyn ChunkSource>, root: ChunkId) -> Self {
         Walk { source, open: Vec::new(), entering: Some((RelPath::root(), root)), single: None }
     }
 
     /// Creates a walk over a single non-directory entry.
-    pub fn single(source: Arc<dyn ChunkSource>, entry: Entry) -> Result<Self> {
+    pub(crate) fn single(source: Arc<dyn ChunkSource>, entry: Entry) -> Result<Self> {
         let path = RelPath::root().join(&entry.name).map_err(|e| Error::corrupt("directory", e))?;
         Ok(Walk { source, open: Vec::new(), entering: None, single: Some((path, entry)) })
     }
 
     /// Skips the directory that the last step returned. No `Leave` follows for it.
-    pub fn skip(&mut self) {
+    pub(crate) fn skip(&mut self) {
         self.entering = None;
     }
 
     /// The next step, `None` at the end. Not cancel-safe: a cancelled step may lose entries.
-    pub async fn next(&mut self) -> Option<Step> {
+    pub(crate) async fn next(&mut self) -> Option<Step> {
         if let Some((path, entry)) = self.single.take() {
             return Some(Step::Entry(path, entry));
         }
@@ -83,14 +83,14 @@ impl Walk {
     }
 
     /// The remaining steps.
-    pub fn into_stream(self) -> BoxStream<'static, Step> {
+    pub(crate) fn into_stream(self) -> BoxStream<'static, Step> {
         stream::unfold(self, |mut walk| async move { Some((walk.next().await?, walk)) }).boxed()
     }
 
     /// Leaves the innermost directory; the end of the root is the end of the walk.
     fn leave(&mut self) -> Option<Step> {
-        let (path, _) = self.open.pop()?;
-        if self.open.is_empty() { None } else { Some(Step::Leave(path)) }
+        self.open.pop()?;
+        if self.open.is_empty() { None } else { Some(Step::Leave) }
     }
 }
 
@@ -153,7 +153,7 @@ pub(crate) async fn measure(trees: &Arc<dyn ChunkSource>, node: &Node, files_max
         match walk.next().await {
             Some(Step::Entry(_, entry)) => amount = add(amount, &entry.node),
             Some(Step::Broken(_, error)) => return Err(error),
-            Some(Step::Leave(_)) => {}
+            Some(Step::Leave) => {}
             None => break,
         }
     }

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::unix::pipe::Receiver;
 
-pub struct Command {
+pub(crate) struct Command {
     subject: String,
     /// The heading of its page after a success.
     result: Option<&'static str>,
@@ -34,7 +34,7 @@ pub struct Command {
 
 impl Command {
     /// `subject` says what it does.
-    pub fn new(subject: impl Into<String>, arguments: &[&str]) -> Self {
+    pub(crate) fn new(subject: impl Into<String>, arguments: &[&str]) -> Self {
         Command {
             subject: subject.into(),
             result: None,
@@ -44,30 +44,30 @@ impl Command {
         }
     }
 
-    pub fn result(self, heading: &'static str) -> Self {
+    pub(crate) fn result(self, heading: &'static str) -> Self {
         Command { result: Some(heading), ..self }
     }
 
     /// Adds a flag, unless its value is empty.
-    pub fn flag(mut self, name: &str, value: impl AsRef<OsStr>) -> Self {
+    pub(crate) fn flag(mut self, name: &str, value: impl AsRef<OsStr>) -> Self {
         let value = Some(value.as_ref()).filter(|value| !value.is_empty());
         self.arguments.extend(value.map(|value| [name.as_ref(), value].join("=".as_ref())));
         self
     }
 
     /// Ends the arguments of `setup` with its stores.
-    pub fn stores(mut self, stores: Vec<String>, keys: Keys) -> Self {
+    pub(crate) fn stores(mut self, stores: Vec<String>, keys: Keys) -> Self {
         self.arguments.push("--".into());
         self.arguments.extend(stores.into_iter().map(Into::into));
         Command { keys: Some(keys), ..self }
     }
 
-    pub fn passphrase(self, passphrase: Option<String>) -> Self {
+    pub(crate) fn passphrase(self, passphrase: Option<String>) -> Self {
         Command { passphrase, ..self }
     }
 
     /// Returns the task's page. After a success that shows `next`, and otherwise leads `back`.
-    pub fn start(self, console: &Console, next: Markup, back: &Link) -> Result<Link> {
+    pub(crate) fn start(self, console: &Console, next: Markup, back: &Link) -> Result<Link> {
         console.check_writable()?;
         let mut process = tokio::process::Command::new(spawn::program()?);
         process

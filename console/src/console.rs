@@ -20,7 +20,7 @@ type Secrets = (Secret, Vec<Secret>);
 
 /// What the user has typed for later requests. No page shows its secrets.
 #[derive(Default)]
-pub struct Typed {
+pub(crate) struct Typed {
     pub repository: Option<String>,
     pub passphrase: Option<String>,
     /// Another machine's repository, whose snapshots are shown in place of the own. Jobs never use it.
@@ -31,7 +31,7 @@ pub struct Typed {
     pub stores: [Vec<(String, Store)>; 2],
 }
 
-pub struct Console {
+pub(crate) struct Console {
     pub global: Global,
     pub tasks: Arc<Tasks>,
     pub typed: watch::Sender<Typed>,
@@ -53,7 +53,7 @@ pub struct Console {
 
 impl Console {
     /// Reads the local files that the flags name, so that a mistake in them is reported at once.
-    pub fn new(global: &Global) -> std::result::Result<Self, Exit> {
+    pub(crate) fn new(global: &Global) -> std::result::Result<Self, Exit> {
         let secrets = secret::is_given(global).then(|| secret::candidates(global)).transpose()?;
         let console = Self::of(global.clone(), secrets, Arc::default());
         if global.stores.is_empty() && console.is_set_up() {
@@ -79,7 +79,7 @@ impl Console {
     }
 
     /// A successor that connects again, with the user's present defaults.
-    pub fn disconnected(&self) -> Self {
+    pub(crate) fn disconnected(&self) -> Self {
         let mut global = self.global.clone();
         if (global.profile.is_none() || global.is_default_profile)
             && let Ok(Some(defaults)) = Defaults::load()
@@ -95,28 +95,28 @@ impl Console {
     }
 
     /// Whether a setup may have changed the cluster's addresses or keys, or another repository is wanted.
-    pub fn is_outdated(&self) -> bool {
+    pub(crate) fn is_outdated(&self) -> bool {
         self.setup != self.tasks.last_ended_setup() || self.browsed != self.typed.borrow().browsed
     }
 
-    pub fn is_connected(&self) -> bool {
+    pub(crate) fn is_connected(&self) -> bool {
         self.client.initialized()
     }
 
-    pub fn is_set_up(&self) -> bool {
+    pub(crate) fn is_set_up(&self) -> bool {
         let is_there =
             |profile: &Path| !self.global.is_default_profile || !matches!(profile.try_exists(), Ok(false));
         !self.global.stores.is_empty() || self.global.profile().is_some_and(is_there)
     }
 
     /// The directory of the cluster, if that is the one that a plain `farshore setup` changes.
-    pub fn own_cluster(&self) -> Option<PathBuf> {
+    pub(crate) fn own_cluster(&self) -> Option<PathBuf> {
         let is_default = |dir: &PathBuf| local_cluster::default_dir().is_ok_and(|default| default == *dir);
         let dir = local_cluster::up(self.global.profile()).filter(is_default)?;
         (on_demand::is_enabled(&dir) && self.check_writable().is_ok()).then_some(dir)
     }
 
-    pub fn check_writable(&self) -> Result<()> {
+    pub(crate) fn check_writable(&self) -> Result<()> {
         if !self.global.stores.is_empty() || self.global.stale {
             return Err(Failure::invalid("with --store or --stale the console only reads"));
         }
@@ -124,13 +124,13 @@ impl Console {
     }
 
     /// The flags, with any repository and passphrase that were typed in place of theirs.
-    pub fn with_typed(&self) -> Global {
+    pub(crate) fn with_typed(&self) -> Global {
         let typed = self.typed.borrow();
         let logged_in = |passphrase| self.with_login(typed.repository.clone(), passphrase);
         typed.passphrase.clone().map_or_else(|| self.global.clone(), logged_in)
     }
 
-    pub fn with_login(&self, repository: Option<String>, passphrase: String) -> Global {
+    pub(crate) fn with_login(&self, repository: Option<String>, passphrase: String) -> Global {
         let global = self.global.clone();
         Global {
             repo: repository.or(global.repo),
@@ -144,12 +144,12 @@ impl Console {
     }
 
     /// The connection. A failed attempt is repeated by the next call.
-    pub async fn client(&self) -> Result<&Client> {
+    pub(crate) async fn client(&self) -> Result<&Client> {
         Ok(self.client.get_or_try_init(|| Box::pin(profile::connect(&self.global))).await?)
     }
 
     /// The repository, which is opened on first use if a name and a secret were given.
-    pub async fn repository(&self) -> Result<&Repository> {
+    pub(crate) async fn repository(&self) -> Result<&Repository> {
         // That finds the name of their only repository.
         if !self.global.stores.is_empty() {
             self.client().await?;
@@ -166,7 +166,7 @@ impl Console {
     }
 
     /// Opens a machine's repository for one request.
-    pub async fn repository_of(&self, name: &str) -> Result<Repository> {
+    pub(crate) async fn repository_of(&self, name: &str) -> Result<Repository> {
         let secrets = self.secrets().ok_or_else(|| Failure::locked(""))?;
         let client = self.client().await?;
         let sealed = client.find_repository(name).await?;
@@ -174,12 +174,12 @@ impl Console {
     }
 
     /// The name of the repository, once it is open.
-    pub fn opened(&self) -> Option<&str> {
+    pub(crate) fn opened(&self) -> Option<&str> {
         self.repository.get().map(|repository| repository.name().as_str())
     }
 
     /// Opens a repository with a typed passphrase and remembers both, unless one is open.
-    pub async fn log_in(&self, name: &str, passphrase: &str) -> Result<()> {
+    pub(crate) async fn log_in(&self, name: &str, passphrase: &str) -> Result<()> {
         if self.opened().is_none() {
             self.unlock(name, interpretations(passphrase)).await?;
             self.typed.send_modify(|typed| {
@@ -204,7 +204,7 @@ impl Console {
     }
 
     /// Lists the snapshots, oldest first.
-    pub async fn snapshots(&self) -> Result<Arc<[Snapshot]>> {
+    pub(crate) async fn snapshots(&self) -> Result<Arc<[Snapshot]>> {
         let index = self.repository().await?.snapshot_index().await?;
         let listing: Arc<[Snapshot]> = index.snapshots().into();
         self.heads.send_replace(index.heads().iter().map(|head| head.snapshot.clone()).collect());
@@ -213,12 +213,12 @@ impl Console {
     }
 
     /// The last listing, which contains every snapshot that [`Self::snapshot`] has returned from it.
-    pub fn last_listing(&self) -> Arc<[Snapshot]> {
+    pub(crate) fn last_listing(&self) -> Arc<[Snapshot]> {
         self.listing.borrow().clone()
     }
 
     /// Resolves an id, an id prefix, or the latest snapshot if `name` is empty.
-    pub async fn snapshot(&self, name: &str) -> Result<Snapshot> {
+    pub(crate) async fn snapshot(&self, name: &str) -> Result<Snapshot> {
         let name = if name.is_empty() { LATEST } else { name };
         match pick(&self.last_listing(), name) {
             Ok(known) if name != LATEST => Ok(known.clone()),

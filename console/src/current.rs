@@ -16,14 +16,14 @@ const FORGET_AFTER: Duration = Duration::from_secs(30 * 60);
 const POLL: Duration = Duration::from_secs(5);
 
 /// The console, and when it was last in use.
-pub struct Current(Mutex<(Arc<Console>, Instant)>);
+pub(crate) struct Current(Mutex<(Arc<Console>, Instant)>);
 
 impl Current {
-    pub fn new(global: &Global) -> Result<Self, Exit> {
+    pub(crate) fn new(global: &Global) -> Result<Self, Exit> {
         Ok(Current(Mutex::new((Arc::new(Console::new(global)?), Instant::now()))))
     }
 
-    pub async fn get(&self) -> Arc<Console> {
+    pub(crate) async fn get(&self) -> Arc<Console> {
         let (console, used_at) = &mut *self.0.lock().await;
         let was_idle = std::mem::replace(used_at, Instant::now()).elapsed() >= DISCONNECT_AFTER;
         // A terminal may have set the machine up meanwhile.
@@ -33,7 +33,7 @@ impl Current {
         console.clone()
     }
 
-    pub async fn release_when_idle(self: Arc<Self>) {
+    pub(crate) async fn release_when_idle(self: Arc<Self>) {
         let mut released = None;
         loop {
             sleep(POLL).await;

@@ -17,19 +17,19 @@ pub struct Failure {
 pub type Result<T> = std::result::Result<T, Failure>;
 
 impl Failure {
-    pub fn new(status: StatusCode, message: impl fmt::Display) -> Self {
+    pub(crate) fn new(status: StatusCode, message: impl fmt::Display) -> Self {
         Failure { status, message: message.to_string(), is_locked: false }
     }
 
-    pub fn invalid(message: impl fmt::Display) -> Self {
+    pub(crate) fn invalid(message: impl fmt::Display) -> Self {
         Self::new(StatusCode::BAD_REQUEST, message)
     }
 
-    pub fn locked(message: impl fmt::Display) -> Self {
+    pub(crate) fn locked(message: impl fmt::Display) -> Self {
         Failure { is_locked: true, ..Self::new(StatusCode::OK, message) }
     }
 
-    pub fn title(&self) -> &'static str {
+    pub(crate) fn title(&self) -> &'static str {
         match self.status {
             StatusCode::NOT_FOUND => "Not found",
             StatusCode::SERVICE_UNAVAILABLE => "The cluster does not answer",

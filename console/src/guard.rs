@@ -30,7 +30,7 @@ const POLICIES: [(&str, &str); 6] = [
 ];
 
 #[derive(Clone)]
-pub enum Guard {
+pub(crate) enum Guard {
     /// Every path starts with this.
     Token(String),
     /// Every request has the password of the service, which also answers to these host names.
@@ -38,7 +38,7 @@ pub enum Guard {
 }
 
 /// Why a request is not served.
-pub enum Refusal {
+pub(crate) enum Refusal {
     Forbidden(&'static str),
     NotLoggedIn,
     /// The path is the token without a slash, where relative links would not work.
@@ -46,11 +46,11 @@ pub enum Refusal {
 }
 
 impl Guard {
-    pub fn with_new_token() -> Self {
+    pub(crate) fn with_new_token() -> Self {
         Guard::Token(hex(&random::<16>(&OsEntropy)))
     }
 
-    pub fn with_password(hosts: &[String]) -> Result<Self, Exit> {
+    pub(crate) fn with_password(hosts: &[String]) -> Result<Self, Exit> {
         let hosts = hosts.iter().map(|host| host.trim().to_lowercase()).filter(|host| !host.is_empty());
         let hosts = Vec::from_iter(hosts);
         let is_name = |host: &&String| !host.contains(['/', '*', ' ', '"']) && without_port(host) == *host;
@@ -67,7 +67,7 @@ impl Guard {
     }
 
     /// The path of the overview.
-    pub fn root(&self) -> String {
+    pub(crate) fn root(&self) -> String {
         match self {
             Guard::Token(token) => format!("/{token}/"),
             Guard::Password { .. } => "/".into(),
@@ -75,7 +75,7 @@ impl Guard {
     }
 
     /// Returns the path below the root.
-    pub async fn admit(&self, request: &Parts) -> Result<String, Refusal> {
+    pub(crate) async fn admit(&self, request: &Parts) -> Result<String, Refusal> {
         let headers = &request.headers;
         // A web page can point its own name at this address. Any port is accepted, for `ssh -L`.
         let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
@@ -142,7 +142,7 @@ impl From<Refusal> for Response {
     }
 }
 
-pub fn with_policies(mut response: Response) -> Response {
+pub(crate) fn with_policies(mut response: Response) -> Response {
     for (name, value) in POLICIES {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }

@@ -17,9 +17,9 @@ const SECTIONS: [(&str, &str, Icon); 8] = [
 ];
 
 /// The section of the pages that have no navigation.
-pub const SETUP: &str = "setup";
+pub(crate) const SETUP: &str = "setup";
 
-pub struct Page {
+pub(crate) struct Page {
     /// The route of the navigation entry that it belongs to.
     section: &'static str,
     title: String,
@@ -29,16 +29,16 @@ pub struct Page {
 }
 
 impl Page {
-    pub fn new(section: &'static str, title: impl Into<String>, body: Markup) -> Self {
+    pub(crate) fn new(section: &'static str, title: impl Into<String>, body: Markup) -> Self {
         Page { section, title: title.into(), body, refresh_ms: None }
     }
 
-    pub fn refreshed(self, refresh_ms: Option<u32>) -> Self {
+    pub(crate) fn refreshed(self, refresh_ms: Option<u32>) -> Self {
         Page { refresh_ms, ..self }
     }
 
     /// `browsed` is the machine whose snapshots are shown, if they are not the own.
-    pub fn render(&self, repository: Option<&str>, browsed: Option<&str>) -> Markup {
+    pub(crate) fn render(&self, repository: Option<&str>, browsed: Option<&str>) -> Markup {
         html! {
             (DOCTYPE)
             html lang="en" {

@@ -17,10 +17,10 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// Slows guessing down. A right password waits too, or a quick answer would give it away.
 #[derive(Default)]
-pub struct Throttle(Mutex<Option<Instant>>);
+pub(crate) struct Throttle(Mutex<Option<Instant>>);
 
 impl Throttle {
-    pub async fn check(&self, is_right: impl FnOnce() -> bool) -> bool {
+    pub(crate) async fn check(&self, is_right: impl FnOnce() -> bool) -> bool {
         let mut paused_until = self.0.lock().await;
         if let Some(end) = *paused_until {
             sleep_until(end).await;
@@ -35,14 +35,14 @@ fn path() -> Result<PathBuf, Exit> {
 }
 
 /// Returns a new password, and saves only its hash.
-pub fn renew() -> Result<String, Exit> {
+pub(crate) fn renew() -> Result<String, Exit> {
     let password = hex(&random::<16>(&OsEntropy));
     files::make_dir(&home::secrets_dir()?)?;
     files::write(&path()?, &blake3::hash(password.as_bytes()).to_hex(), true)?;
     Ok(password)
 }
 
-pub fn remove() -> Result<(), Exit> {
+pub(crate) fn remove() -> Result<(), Exit> {
     let path = path()?;
     match std::fs::remove_file(&path) {
         Err(why) if why.kind() != ErrorKind::NotFound => {
@@ -53,7 +53,7 @@ pub fn remove() -> Result<(), Exit> {
 }
 
 /// Whether an `Authorization` header has the present password, with any user name.
-pub fn is_valid(header: &[u8]) -> bool {
+pub(crate) fn is_valid(header: &[u8]) -> bool {
     let saved = || blake3::Hash::from_hex(files::read(&path().ok()?).ok()?.trim()).ok();
     let given = || {
         let pair = BASE64_STANDARD.decode(header.strip_prefix(b"Basic ")?).ok()?;

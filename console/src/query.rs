@@ -38,37 +38,37 @@ impl Query {
     }
 
     /// A value; empty if it is missing.
-    pub fn bytes(&self, name: &str) -> &[u8] {
+    pub(crate) fn bytes(&self, name: &str) -> &[u8] {
         self.0.get(name.as_bytes()).map_or(&[], Vec::as_slice)
     }
 
     /// A value as text; empty if it is missing.
-    pub fn text(&self, name: &str) -> String {
+    pub(crate) fn text(&self, name: &str) -> String {
         String::from_utf8_lossy(self.bytes(name)).into_owned()
     }
 
     /// Whether a value is present and not empty.
-    pub fn has(&self, name: &str) -> bool {
+    pub(crate) fn has(&self, name: &str) -> bool {
         !self.bytes(name).is_empty()
     }
 
     /// A value as a number; 0 if it is missing or no number.
-    pub fn number(&self, name: &str) -> u64 {
+    pub(crate) fn number(&self, name: &str) -> u64 {
         self.text(name).trim().parse().unwrap_or(0)
     }
 
     /// The values of all names that start with `prefix`.
-    pub fn all(&self, prefix: &str) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn all(&self, prefix: &str) -> impl Iterator<Item = &[u8]> {
         self.0.iter().filter(|(name, _)| name.starts_with(prefix.as_bytes())).map(|(_, value)| &value[..])
     }
 
     /// A link to a route with only these parameters. Others may be secret.
-    pub fn select(&self, route: &'static str, names: &[&str]) -> Link {
+    pub(crate) fn select(&self, route: &'static str, names: &[&str]) -> Link {
         names.iter().fold(Link::to(route), |link, name| link.with(name, self.bytes(name)))
     }
 
     /// A link to a route with these parameters.
-    pub fn link(&self, route: &'static str) -> Link {
+    pub(crate) fn link(&self, route: &'static str) -> Link {
         Link { route, query: self.clone() }
     }
 }
@@ -85,23 +85,23 @@ impl fmt::Display for Query {
 
 /// A link within the console. It is relative, so pages never contain the token.
 #[derive(Clone, Debug)]
-pub struct Link {
+pub(crate) struct Link {
     route: &'static str,
     query: Query,
 }
 
 impl Link {
-    pub fn to(route: &'static str) -> Self {
+    pub(crate) fn to(route: &'static str) -> Self {
         Link { route, query: Query::default() }
     }
 
-    pub fn query(&self) -> &Query {
+    pub(crate) fn query(&self) -> &Query {
         &self.query
     }
 
     /// Sets a parameter. An empty value removes it.
     #[must_use]
-    pub fn with(mut self, name: &str, value: impl AsRef<[u8]>) -> Self {
+    pub(crate) fn with(mut self, name: &str, value: impl AsRef<[u8]>) -> Self {
         match value.as_ref() {
             [] => self.query.0.remove(name.as_bytes()),
             value => self.query.0.insert(name.into(), value.into()),
@@ -110,7 +110,7 @@ impl Link {
     }
 
     /// A form that submits its fields together with this link's parameters.
-    pub fn form(&self, method: &str, class: &str, fields: Markup) -> Markup {
+    pub(crate) fn form(&self, method: &str, class: &str, fields: Markup) -> Markup {
         html! {
             form method=(method) action=(Link::to(self.route)) class=(class) {
                 input type="hidden" name="with" value=(self.query);

@@ -25,7 +25,7 @@ const ASSETS: [(&str, &str, &str); 3] = [
     ("icon.svg", "image/svg+xml", include_str!("assets/icon.svg")),
 ];
 
-pub async fn answer(console: &Console, route: &str, request: Request) -> Response {
+pub(crate) async fn answer(console: &Console, route: &str, request: Request) -> Response {
     let method = request.method().clone();
     let query = match parameters(request).await {
         Ok(query) => query,

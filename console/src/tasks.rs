@@ -22,7 +22,7 @@ const MESSAGES_MAX: usize = 100;
 const LINES_MAX: usize = 1_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     Restore,
     Drill,
     /// A run of `farshore setup`, which restarts the cluster.
@@ -31,7 +31,7 @@ pub enum Kind {
     Command,
 }
 
-pub enum Outcome {
+pub(crate) enum Outcome {
     Restored(Summary),
     Drilled(Box<Drill>),
     /// The end of a command, with the buttons that lead on.
@@ -46,7 +46,7 @@ pub enum Outcome {
 
 /// The progress of a task.
 #[derive(Clone, Default)]
-pub struct Counts {
+pub(crate) struct Counts {
     pub entries: u64,
     pub bytes: u64,
     /// The first failed paths, each with its cause.
@@ -58,7 +58,7 @@ pub struct Counts {
     pub progress: Option<String>,
 }
 
-pub struct Task {
+pub(crate) struct Task {
     pub id: u64,
     pub kind: Kind,
     /// What it does, in one line.
@@ -72,16 +72,16 @@ pub struct Task {
 }
 
 impl Task {
-    pub fn counts(&self) -> Counts {
+    pub(crate) fn counts(&self) -> Counts {
         lock(&self.counts).clone()
     }
 
     /// `None` while it runs.
-    pub fn outcome(&self) -> Option<&Outcome> {
+    pub(crate) fn outcome(&self) -> Option<&Outcome> {
         self.outcome.get()
     }
 
-    pub fn print(&self, line: Line) {
+    pub(crate) fn print(&self, line: Line) {
         let lines = &mut lock(&self.counts).lines;
         let rest = match lines.back_mut() {
             Some(last) => last.absorb(line),
@@ -93,11 +93,11 @@ impl Task {
         }
     }
 
-    pub fn set_progress(&self, text: String) {
+    pub(crate) fn set_progress(&self, text: String) {
         lock(&self.counts).progress = Some(text);
     }
 
-    pub fn cancel(&self) {
+    pub(crate) fn cancel(&self) {
         self.cancelled.notify_one();
     }
 }
@@ -122,7 +122,7 @@ impl Progress for Task {
 }
 
 #[derive(Default)]
-pub struct Tasks {
+pub(crate) struct Tasks {
     /// Newest first.
     remembered: Mutex<VecDeque<Arc<Task>>>,
     /// Each running download holds a clone.
@@ -131,7 +131,7 @@ pub struct Tasks {
 
 impl Tasks {
     /// Starts `work`, which reports its progress to the task. Returns the task's id.
-    pub fn start<F>(
+    pub(crate) fn start<F>(
         &self,
         kind: Kind,
         subject: String,
@@ -174,24 +174,24 @@ impl Tasks {
         Ok(id)
     }
 
-    pub fn get(&self, id: u64) -> Result<Arc<Task>> {
+    pub(crate) fn get(&self, id: u64) -> Result<Arc<Task>> {
         let found = lock(&self.remembered).iter().find(|task| task.id == id).cloned();
         found.ok_or_else(|| Failure::new(StatusCode::NOT_FOUND, "the console remembers no such task"))
     }
 
-    pub fn running(&self) -> Vec<Arc<Task>> {
+    pub(crate) fn running(&self) -> Vec<Arc<Task>> {
         lock(&self.remembered).iter().filter(|task| task.outcome().is_none()).cloned().collect()
     }
 
-    pub fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         Arc::strong_count(&self.downloads) > 1 || !self.running().is_empty()
     }
 
-    pub fn last_ended_setup(&self) -> Option<u64> {
+    pub(crate) fn last_ended_setup(&self) -> Option<u64> {
         self.of_kind(Kind::Setup).iter().find(|task| task.outcome().is_some()).map(|task| task.id)
     }
 
-    pub fn of_kind(&self, kind: Kind) -> Vec<Arc<Task>> {
+    pub(crate) fn of_kind(&self, kind: Kind) -> Vec<Arc<Task>> {
         lock(&self.remembered).iter().filter(|task| task.kind == kind).cloned().collect()
     }
 }

@@ -9,7 +9,7 @@ const CONTINUED: &str = "    ";
 
 /// A line of a command, or several that belong together.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Line {
+pub(crate) enum Line {
     /// It had the program's name in front, as warnings and errors have.
     Warning(String),
     Text(String),
@@ -20,7 +20,7 @@ pub enum Line {
 }
 
 impl Line {
-    pub fn parse(line: &[u8]) -> Self {
+    pub(crate) fn parse(line: &[u8]) -> Self {
         let cells = |mark: char| line.split(|byte| *byte == mark as u8).skip(1).map(visible).collect();
         match line.first().copied().map(char::from) {
             Some(HEADING_MARK) => Line::Header(cells(HEADING_MARK)),
@@ -33,7 +33,7 @@ impl Line {
     }
 
     /// Appends the next line if a terminal's width has broken it off. Otherwise returns it.
-    pub fn absorb(&mut self, next: Line) -> Option<Line> {
+    pub(crate) fn absorb(&mut self, next: Line) -> Option<Line> {
         match (self, &next) {
             (Line::Warning(text), Line::Detail(rest)) if rest.starts_with(CONTINUED) => *text += rest,
             (Line::Text(text), Line::Text(rest)) if text.ends_with(',') => *text += &format!(" {rest}"),
@@ -48,7 +48,7 @@ impl Line {
 }
 
 /// The warnings, and then a card with the rest.
-pub fn render<'a>(lines: impl Iterator<Item = &'a Line>) -> Markup {
+pub(crate) fn render<'a>(lines: impl Iterator<Item = &'a Line>) -> Markup {
     let (warnings, mut others): (Vec<_>, Vec<_>) = lines.partition(|line| matches!(line, Line::Warning(_)));
     // An empty line only ends a table.
     let is_empty = |line: &Line| *line == Line::Text(String::new());

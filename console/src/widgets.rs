@@ -8,10 +8,10 @@ use farshore_sdk::health::Severity;
 use maud::{Markup, html};
 
 /// Rows on one page of a list.
-pub const PAGE_ROWS: usize = 100;
+pub(crate) const PAGE_ROWS: usize = 100;
 
 #[derive(Clone, Copy)]
-pub enum Icon {
+pub(crate) enum Icon {
     Alert,
     Calendar,
     Check,
@@ -31,7 +31,7 @@ pub enum Icon {
     Usage,
 }
 
-pub fn icon(icon: Icon) -> Markup {
+pub(crate) fn icon(icon: Icon) -> Markup {
     let outline = match icon {
         Icon::Alert => "M12 4 2.5 20h19zM12 10v4.5M12 17.2v.1",
         Icon::Calendar => "M4 6h16v14H4zM4 10.5h16M8 3.5v4M16 3.5v4",
@@ -54,7 +54,7 @@ pub fn icon(icon: Icon) -> Markup {
     html! { svg.icon viewBox="0 0 24 24" aria-hidden="true" { path d=(outline) {} } }
 }
 
-pub fn entry_icon(node: &Node) -> Markup {
+pub(crate) fn entry_icon(node: &Node) -> Markup {
     match node {
         Node::Dir { .. } => html! { span.folder { (icon(Icon::Folder)) } },
         Node::Symlink { .. } => icon(Icon::Link),
@@ -64,7 +64,7 @@ pub fn entry_icon(node: &Node) -> Markup {
 
 /// Spells out what a page would hide or obey: invalid UTF-8, control characters, and characters
 /// that reverse the text around them.
-pub fn visible(name: impl AsRef<[u8]>) -> String {
+pub(crate) fn visible(name: impl AsRef<[u8]>) -> String {
     let mut text = String::new();
     for chunk in name.as_ref().utf8_chunks() {
         for c in chunk.valid().chars() {
@@ -80,12 +80,12 @@ pub fn visible(name: impl AsRef<[u8]>) -> String {
 }
 
 /// A file name, tag or host name.
-pub fn name(name: impl AsRef<[u8]>) -> Markup {
+pub(crate) fn name(name: impl AsRef<[u8]>) -> Markup {
     html! { bdi { (visible(name)) } }
 }
 
 /// `1.2 MiB`.
-pub fn size(bytes: u64) -> String {
+pub(crate) fn size(bytes: u64) -> String {
     let exact = Bytes(bytes).to_string();
     match exact.split_once(' ').filter(|_| bytes >= 1024).map(|(value, unit)| (value.parse::<f64>(), unit)) {
         Some((Ok(value), unit)) => format!("{value:.1} {unit}"),
@@ -94,7 +94,7 @@ pub fn size(bytes: u64) -> String {
 }
 
 /// `12,345`.
-pub fn number(number: u64) -> String {
+pub(crate) fn number(number: u64) -> String {
     if number < 1_000 {
         number.to_string()
     } else {
@@ -103,12 +103,12 @@ pub fn number(number: u64) -> String {
 }
 
 /// `1 file`, `12,345 files`.
-pub fn counted(amount: u64, word: &str) -> String {
+pub(crate) fn counted(amount: u64, word: &str) -> String {
     count(amount, word).replacen(&amount.to_string(), &number(amount), 1)
 }
 
 /// Turns a message of the command line into a sentence.
-pub fn sentence(text: &str) -> String {
+pub(crate) fn sentence(text: &str) -> String {
     let mut rest = text.chars();
     let first = rest.next().into_iter().flat_map(char::to_uppercase);
     visible(first.chain(rest).collect::<String>())
@@ -116,7 +116,7 @@ pub fn sentence(text: &str) -> String {
 
 /// Text in which commands stand between backticks. From a path or a quotation on, a backtick may be the
 /// user's, and stays unless it starts a command of this program.
-pub fn prose(text: &str) -> Markup {
+pub(crate) fn prose(text: &str) -> Markup {
     let mut pieces = Vec::new();
     let mut done = 0;
     let mut ticks = text.match_indices('`').map(|(at, _)| at).peekable();
@@ -140,18 +140,18 @@ fn backticks_in_a_path_are_kept() {
 }
 
 /// A part of a whole, as a horizontal bar. It is an image, because inline styles are forbidden.
-pub fn bar(part: u64, whole: u64) -> Markup {
+pub(crate) fn bar(part: u64, whole: u64) -> Markup {
     let percent = (100.0 * part as f64 / whole.max(1) as f64).clamp(if part > 0 { 1.0 } else { 0.0 }, 100.0);
     html! { svg.meter aria-hidden="true" { rect width={ (format!("{percent:.1}")) "%" } height="100%" {} } }
 }
 
 /// A [`banner`] for work that is under way.
-pub fn spinner(title: &str, detail: Markup) -> Markup {
+pub(crate) fn spinner(title: &str, detail: Markup) -> Markup {
     html! { div.banner { span.spinner {} div.grow { h1 { (title) } p { (detail) } } } }
 }
 
 /// The most prominent statement of a page.
-pub fn banner(severity: Severity, title: &str, detail: Markup) -> Markup {
+pub(crate) fn banner(severity: Severity, title: &str, detail: Markup) -> Markup {
     html! {
         div class={ "banner " (severity.word()) } {
             span.seal { (icon(if severity == Severity::Ok { Icon::Check } else { Icon::Alert })) }
@@ -161,42 +161,42 @@ pub fn banner(severity: Severity, title: &str, detail: Markup) -> Markup {
 }
 
 /// Why the last attempt with a form has failed, if there was one.
-pub fn alert(error: &str) -> Markup {
+pub(crate) fn alert(error: &str) -> Markup {
     html! { @if !error.is_empty() { p.notice.error role="alert" { (sentence(error)) } } }
 }
 
 /// A line of text in a form.
-pub fn field(label: &str, name: &str, value: &str, hint: &str) -> Markup {
+pub(crate) fn field(label: &str, name: &str, value: &str, hint: &str) -> Markup {
     html! { label { (label) input name=(name) value=(value) autocapitalize="off" spellcheck="false"; @if !hint.is_empty() { small.dim { (hint) } } } }
 }
 
 /// It never has a value, and the browser does not fill in the console's own password.
-pub fn secret_field(label: &str, name: &str) -> Markup {
+pub(crate) fn secret_field(label: &str, name: &str) -> Markup {
     html! { label { (label) input type="password" name=(name) autocomplete="new-password"; } }
 }
 
 /// A button that opens a page.
-pub fn link_button(link: &Link, label: &str) -> Markup {
+pub(crate) fn link_button(link: &Link, label: &str) -> Markup {
     html! { a.button href=(link) { (label) } }
 }
 
 /// A button that changes something.
-pub fn post_button(link: &Link, label: &str) -> Markup {
+pub(crate) fn post_button(link: &Link, label: &str) -> Markup {
     link.form("post", "", html! { button { (label) } })
 }
 
 /// What a list shows instead of rows.
-pub fn empty(symbol: Icon, title: &str, hint: Markup) -> Markup {
+pub(crate) fn empty(symbol: Icon, title: &str, hint: Markup) -> Markup {
     html! { div.empty { (icon(symbol)) h2 { (title) } p { (hint) } } }
 }
 
-pub fn no_snapshots() -> Markup {
+pub(crate) fn no_snapshots() -> Markup {
     let hint = html! { a href="./jobs" { "Run a job" } " to make the first one." };
     html! { section.card { (empty(Icon::Layers, "No snapshots yet", hint)) } }
 }
 
 /// A placeholder that the script replaces with a fragment that is slow to render.
-pub fn deferred(link: &Link, activity: &str) -> Markup {
+pub(crate) fn deferred(link: &Link, activity: &str) -> Markup {
     html! {
         div data-load=(link) {
             p.loading role="status" { span.spinner {} (activity) }
@@ -207,28 +207,28 @@ pub fn deferred(link: &Link, activity: &str) -> Markup {
 
 /// The position in a paged list.
 #[derive(Clone, Copy)]
-pub struct Pager {
+pub(crate) struct Pager {
     /// From 1.
     page: u64,
 }
 
 impl Pager {
-    pub fn new(query: &Query) -> Self {
+    pub(crate) fn new(query: &Query) -> Self {
         Pager { page: query.number("page").clamp(1, u32::MAX.into()) }
     }
 
     /// Rows before this page.
-    pub fn skip(self) -> u64 {
+    pub(crate) fn skip(self) -> u64 {
         (self.page - 1) * PAGE_ROWS as u64
     }
 
     /// The rows of this page.
-    pub fn slice<T>(self, rows: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
+    pub(crate) fn slice<T>(self, rows: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
         rows.into_iter().skip(self.skip() as usize).take(PAGE_ROWS)
     }
 
     /// The number of rows, and the controls if they need several pages.
-    pub fn render(self, link: &Link, total: u64, word: &str) -> Markup {
+    pub(crate) fn render(self, link: &Link, total: u64, word: &str) -> Markup {
         let pages = total.div_ceil(PAGE_ROWS as u64).max(1);
         let to = |page: u64| link.clone().with("page", page.to_string());
         let jump = html! {

@@ -106,19 +106,19 @@ impl NodeHealth {
     }
 
     /// Whether the node was reachable until recently. If so, it may only be busy or restarting.
-    pub fn was_recently_reachable(&self, node: NodeId) -> bool {
+    pub(crate) fn was_recently_reachable(&self, node: NodeId) -> bool {
         let last_reply = self.nodes().get(&node).and_then(|node| node.last_reply);
         last_reply.is_some_and(|at| at.elapsed() < Duration::from_millis(RETRY_BUDGET_MS))
     }
 
     /// Deprioritises a node whose read was hedged. At most half of `among` nodes are marked,
     /// because beyond that the local link is the likely cause.
-    pub fn mark_slow(&self, node: NodeId, among: usize) {
+    pub(crate) fn mark_slow(&self, node: NodeId, among: usize) {
         self.deprioritise(node, among, NODE_SLOW_MS);
     }
 
     /// Like [`Self::mark_slow`], but for longer, because the node has stopped sending altogether.
-    pub fn mark_silent(&self, node: NodeId, among: usize) {
+    pub(crate) fn mark_silent(&self, node: NodeId, among: usize) {
         self.deprioritise(node, among, NODE_SILENT_MS);
     }
 
@@ -172,7 +172,7 @@ impl NodeHealth {
     }
 
     /// Records the size and duration of a completed read.
-    pub fn record_read(&self, bytes: u64, time: Duration) {
+    pub(crate) fn record_read(&self, bytes: u64, time: Duration) {
         if bytes < THROUGHPUT_SAMPLE_BYTES_MIN {
             return;
         }
@@ -208,14 +208,14 @@ impl NodeHealth {
 
     /// How long to wait before hedging a read with `hedge_bytes` of other reads: the time those
     /// would take. On a slow link all reads are slow, and hedging makes them slower.
-    pub fn hedge_delay(&self, hedge_bytes: u64) -> Duration {
+    pub(crate) fn hedge_delay(&self, hedge_bytes: u64) -> Duration {
         let usual = median(self.throughputs().iter().copied().collect()).unwrap_or(HEDGE_BYTES_PER_MS_FIRST);
         Duration::from_millis(HEDGE_MS + hedge_bytes / usual.clamp(1, HEDGE_BYTES_PER_MS))
             + self.link.round_trip() * HEDGE_ROUND_TRIPS
     }
 
     /// How long a node may send nothing at all before its reads are hedged, whatever their size.
-    pub fn silence_limit(&self) -> Duration {
+    pub(crate) fn silence_limit(&self) -> Duration {
         self.hedge_delay(THROUGHPUT_SAMPLE_BYTES_MIN) + Duration::from_millis(HEDGE_MS)
     }
 
@@ -225,7 +225,7 @@ impl NodeHealth {
     }
 
     /// Whether the node recently reported that it is full.
-    pub fn is_full(&self, node: NodeId) -> bool {
+    pub(crate) fn is_full(&self, node: NodeId) -> bool {
         self.nodes().get(&node).is_some_and(|s| !has_expired(s.full_until))
     }
 

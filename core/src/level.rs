@@ -17,7 +17,7 @@ pub const LEVEL_RECODE: u32 = 3;
 /// Region migration, verification of moved shards, and maintenance budgets.
 pub const LEVEL_MIGRATE: u32 = 4;
 /// Key slots and snapshot tags can be changed.
-pub const LEVEL_KEYS: u32 = 5;
+pub(crate) const LEVEL_KEYS: u32 = 5;
 /// Access control by grants, and job reports from agents.
 pub const LEVEL_ACCESS: u32 = 6;
 /// Only administrators can set compliance locks. A job named after a client belongs to that client.

@@ -6,9 +6,9 @@
 /// Most shards one stripe may have. Wider stripes make repair read more and gain little overhead.
 pub const STRIPE_SHARDS_MAX: usize = 32;
 /// Width the policy compiler does not exceed on its own, so that one repair stays cheap.
-pub const STRIPE_WIDTH_DEFAULT: usize = 20;
+pub(crate) const STRIPE_WIDTH_DEFAULT: usize = 20;
 /// Highest limit of shards per provider that a scheme can store. Half a compiled stripe is enough.
-pub const PROVIDER_SPREAD_MAX: u8 = 11;
+pub(crate) const PROVIDER_SPREAD_MAX: u8 = 11;
 
 /// Size at which a data pack is closed.
 pub const PACK_BYTES_DEFAULT: usize = 32 << 20;
@@ -24,7 +24,7 @@ pub const SHARD_BYTES_MAX: usize = 64 << 20;
 /// Most ranges one `Get` may ask of a shard.
 pub const SHARD_RANGES_MAX: usize = 4_096;
 /// Concurrent reads of single blocks from a corrupt shard.
-pub const SALVAGE_READS_IN_FLIGHT: usize = 8;
+pub(crate) const SALVAGE_READS_IN_FLIGHT: usize = 8;
 
 /// Largest plaintext of a chunk.
 pub const CHUNK_BYTES_MAX: usize = 8 << 20;
@@ -76,7 +76,7 @@ pub const REPO_CONFIG_BYTES_MAX: usize = 64 << 10;
 /// Largest key slot.
 pub const KEY_SLOT_BYTES_MAX: usize = 4 << 10;
 /// Largest catalogue row, key and value together. A snapshot with its bitmap is the largest.
-pub const ROW_BYTES_MAX: usize = COMMAND_BYTES_MAX;
+const ROW_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 /// Most HTTP connections to a node at a time; monitors and scripts need few.
 pub const WEB_CONNECTIONS_MAX: usize = 64;
 /// Most HTTP connections per caller, queued ones included.
@@ -289,46 +289,46 @@ pub const FRAME_MS: u64 = SHARD_STALL_MS + FRAME_BYTES as u64 / PUT_BYTES_PER_MS
 pub const SHARD_VERIFY_MS: u64 = 60_000;
 /// How long an unreachable or full node is avoided, so that it costs one timeout and not one per
 /// pack.
-pub const NODE_BACKOFF_MS: u64 = 20_000;
+pub(crate) const NODE_BACKOFF_MS: u64 = 20_000;
 /// How many times that backoff doubles while the node stays unreachable.
-pub const NODE_BACKOFF_DOUBLINGS: u32 = 3;
+pub(crate) const NODE_BACKOFF_DOUBLINGS: u32 = 3;
 /// Pause before a put is tried a second time on an unreachable node.
-pub const PUT_RETRY_MS: u64 = 200;
+pub(crate) const PUT_RETRY_MS: u64 = 200;
 /// A shard read that takes longer than this plus its transfer time is hedged by decoding from other
 /// shards.
-pub const HEDGE_MS: u64 = 500;
+pub(crate) const HEDGE_MS: u64 = 500;
 /// Added to the hedge delay of a read whose hedge would cost money.
 pub(crate) const HEDGE_PAID_MS: u64 = 10_000;
 /// The least difference between read costs, in millionths per GiB, that is money. Smaller ones only
 /// rank free sources.
 pub(crate) const PRICE_STEP_MICROS: u64 = 1_000;
 /// Round trips added to the hedge delay. A new connection and TCP slow start take several.
-pub const HEDGE_ROUND_TRIPS: u32 = 3;
+pub(crate) const HEDGE_ROUND_TRIPS: u32 = 3;
 /// A call that locates chunks is also sent to a second node after this long. A cut connection takes
 /// [`LINK_DEAD_MS`] to fail.
 pub const LOCATE_HEDGE_MS: u64 = 2_000;
 /// A link with a round trip of this length gets more data in flight.
-pub const LINK_LONG_MS: u64 = 10;
+pub(crate) const LINK_LONG_MS: u64 = 10;
 /// Most packs that a backup, or batches that a reader, adds to its data in flight on such a link.
-pub const LINK_EXTRA_BATCHES_MAX: u64 = 3;
+pub(crate) const LINK_EXTRA_BATCHES_MAX: u64 = 3;
 /// Bytes of other reads that may be queued before a read on a busy connection.
-pub const HEDGE_QUEUED_BYTES: u64 = 8 << 20;
+pub(crate) const HEDGE_QUEUED_BYTES: u64 = 8 << 20;
 /// Data in flight is this multiple of the bandwidth-delay product. A transfer takes several round
 /// trips.
-pub const LINK_WINDOW_FACTOR: u64 = 4;
+pub(crate) const LINK_WINDOW_FACTOR: u64 = 4;
 /// Highest throughput that the hedge delay assumes, in bytes per millisecond.
-pub const HEDGE_BYTES_PER_MS: u64 = 16 << 10;
+pub(crate) const HEDGE_BYTES_PER_MS: u64 = 16 << 10;
 /// Throughput assumed before any read was measured. It is low because needless hedges hurt slow
 /// links most.
-pub const HEDGE_BYTES_PER_MS_FIRST: u64 = 2 << 10;
+pub(crate) const HEDGE_BYTES_PER_MS_FIRST: u64 = 2 << 10;
 /// Smallest read that counts as a throughput sample. Smaller reads measure latency.
 pub const THROUGHPUT_SAMPLE_BYTES_MIN: u64 = 1 << 20;
 /// Throughput samples kept.
 pub const THROUGHPUT_SAMPLES_KEPT: usize = 16;
 /// How long a node whose read was hedged is deprioritised.
-pub const NODE_SLOW_MS: u64 = 5_000;
+pub(crate) const NODE_SLOW_MS: u64 = 5_000;
 /// How long a node that fell silent during a read is deprioritised. Each retry stalls a read.
-pub const NODE_SILENT_MS: u64 = 60_000;
+pub(crate) const NODE_SILENT_MS: u64 = 60_000;
 /// How long a node that the cluster reports as slow is deprioritised, unless a newer report clears
 /// it.
 pub const NODE_SLOW_REPORTED_MS: u64 = 150_000;
@@ -419,10 +419,6 @@ pub const BUCKET_BACKOFF_MS_MAX: u64 = 2_000;
 /// Objects of at least this size are uploaded in parts of this size; an ordinary shard is smaller
 /// and takes one request.
 pub const BUCKET_PART_BYTES: usize = 16 << 20;
-/// No longer used: an object has one part in flight.
-pub const BUCKET_PARTS_IN_FLIGHT: usize = 2;
-/// No longer used: see [`BUCKET_CONNECTIONS`].
-pub const BUCKET_UPLOADS_MAX: usize = 8;
 /// Read-ahead for a shard in a bucket, because each request costs money and a round trip.
 pub const BUCKET_READ_BYTES: usize = 4 << 20;
 /// Largest slot in a bucket, which is read and written whole.
@@ -492,7 +488,7 @@ pub const PROFILE_BYTES_MAX: usize = 256 << 10;
 /// waits behind one on a slow link. Nodes keep the default of 16 KiB among themselves, for Raft.
 pub const CLIENT_HTTP2_FRAME_BYTES: u32 = 96 << 10;
 /// Read buffer of a socket. rustls reads 4 KiB at a time, which would be a system call each.
-pub const SOCKET_READ_BYTES: usize = 128 << 10;
+pub(crate) const SOCKET_READ_BYTES: usize = 128 << 10;
 /// Encrypted bytes that a TLS connection hands to its socket in one call: a whole HTTP/2 frame.
 pub const TLS_WRITE_BYTES: usize = CLIENT_HTTP2_FRAME_BYTES as usize + (4 << 10);
 /// HTTP/2 flow control window of one stream. One shard can fill a link with a high bandwidth-delay
@@ -526,7 +522,7 @@ pub const PUTS_PER_CALLER_MAX: usize = 32;
 pub const READS_IN_FLIGHT_MAX: usize = 32;
 /// Concurrent disk-bound jobs, such as lookups of many rows. They use threads that the Raft log
 /// also needs.
-pub const JOBS_WAITING_MAX: usize = 64;
+pub(crate) const JOBS_WAITING_MAX: usize = 64;
 /// Most uncommitted shard bytes per client and node. A machine has at most eight packs between
 /// upload and commit, each with one or two 8 MiB shards per node. This allows a hundred machines
 /// that share a credential to wait for a leader at once.
@@ -591,25 +587,25 @@ pub const REPAIR_REPLAN_MS: u64 = 15_000;
 pub const SWEEP_COPIES_MAX: usize = 256;
 
 /// Most states of a reliability model. Solving a model of this size takes seconds.
-pub const CHAIN_STATES_MAX: usize = 2_048;
+pub(crate) const CHAIN_STATES_MAX: usize = 2_048;
 /// Most time steps of a transient solution.
-pub const CHAIN_STEPS_MAX: f64 = 1e7;
+pub(crate) const CHAIN_STEPS_MAX: f64 = 1e7;
 
 /// A snapshot is suspect if its client's clock is further ahead of catalogue time than this. A
 /// clock set to local time is up to 14 hours off, which is harmless.
-pub const SUSPECT_AHEAD_MS: u64 = 24 * 3_600_000;
+pub(crate) const SUSPECT_AHEAD_MS: u64 = 24 * 3_600_000;
 /// A snapshot is suspect if its client's clock is further behind than this. The timestamp is from
 /// the start of the run, and a first backup over a slow link can take weeks.
-pub const SUSPECT_BEHIND_MS: u64 = 30 * 86_400_000;
+pub(crate) const SUSPECT_BEHIND_MS: u64 = 30 * 86_400_000;
 /// A snapshot is suspect if it is smaller than the baseline size divided by this.
-pub const SUSPECT_SHRUNK: u64 = 2;
+pub(crate) const SUSPECT_SHRUNK: u64 = 2;
 /// A snapshot is suspect if it is larger than this multiple of the baseline size. Duplicating a
 /// tree stays below it.
-pub const SUSPECT_GROWN: u64 = 4;
+pub(crate) const SUSPECT_GROWN: u64 = 4;
 /// Smaller size changes are never suspect, unless the snapshot is empty.
-pub const SUSPECT_BYTES_MIN: u64 = 1 << 20;
+pub(crate) const SUSPECT_BYTES_MIN: u64 = 1 << 20;
 /// The baseline size is the median of this many preceding trusted snapshots.
-pub const SUSPECT_BASELINE_SNAPSHOTS: usize = 5;
+pub(crate) const SUSPECT_BASELINE_SNAPSHOTS: usize = 5;
 /// The baseline expires after this long without a trusted snapshot. An operator has this long to
 /// notice.
 pub const SUSPECT_BASELINE_MS: u64 = 30 * 86_400_000;

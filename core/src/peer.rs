@@ -2,7 +2,6 @@
 //! shards.
 
 use crate::id::{NodeId, RepoId, SessionId, ShardHash, ShardId};
-use crate::retry::Retry;
 use crate::shard::{ShardHeader, ShardRange};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -29,16 +28,7 @@ pub enum ShardError {
     Refused(NodeId, String),
 }
 
-impl ShardError {
-    /// Whether and where to retry.
-    pub fn retry(&self) -> Retry {
-        match self {
-            ShardError::Unreachable(..) => Retry::Later,
-            ShardError::Missing(..) | ShardError::Corrupt(..) | ShardError::Full(..) => Retry::Elsewhere,
-            ShardError::Refused(..) => Retry::Never,
-        }
-    }
-}
+impl ShardError {}
 
 /// A shard ready to be sent: header with the hash already computed, and payload.
 #[derive(Clone, Debug)]

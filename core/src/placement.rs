@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Node orders per disjoint stripe that the nodes could hold (that count rounded up to a power of
 /// two). More orders even out the load; fewer make data loss in a mass failure rarer.
-pub const COPYSETS: u64 = 64;
+const COPYSETS: u64 = 64;
 
 /// A node that can take shards now.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -43,9 +43,4 @@ impl Budget {
         self.pause_ms = (self.pause_ms * 2).min(PAUSE_MAX_MS);
         true
     }
-
-    /// Resets the backoff after a success. The deadline stays.
-    pub fn succeed(&mut self) {
-        self.pause_ms = PAUSE_FIRST_MS;
-    }
 }

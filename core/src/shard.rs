@@ -11,13 +11,13 @@ use crate::limits::{PACK_BYTES_MAX, SHARD_BLOCK_BYTES, SHARD_BYTES_MAX};
 use std::ops::Range;
 
 /// First bytes of every shard file.
-pub const SHARD_MAGIC: [u8; 8] = *b"FSSHARD\0";
+const SHARD_MAGIC: [u8; 8] = *b"FSSHARD\0";
 /// Version of header and file layout.
-pub const SHARD_VERSION: u16 = 1;
+const SHARD_VERSION: u16 = 1;
 /// Length of an encoded header.
 pub const SHARD_HEADER_BYTES: usize = 176;
 /// Length of one block checksum.
-pub const SUM_BYTES: usize = 32;
+const SUM_BYTES: usize = 32;
 
 const CHECKSUM_BYTES: usize = 16;
 const CHECKSUM_AT: usize = SHARD_HEADER_BYTES - CHECKSUM_BYTES;
@@ -61,7 +61,7 @@ pub struct ShardRange {
 
 impl ShardRange {
     /// First byte after the range; `None` if there is no such number.
-    pub fn end(self) -> Option<u64> {
+    pub(crate) fn end(self) -> Option<u64> {
         self.offset.checked_add(self.len)
     }
     /// Whether it is not empty and lies inside a payload of this length.

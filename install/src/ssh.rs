@@ -29,7 +29,7 @@ pub struct Login {
 
 impl Login {
     /// The arguments of `ssh` that name it. They end the options.
-    pub fn arguments(&self) -> Vec<String> {
+    pub(crate) fn arguments(&self) -> Vec<String> {
         let user = self.user.iter().flat_map(|user| ["-l".into(), user.clone()]);
         let port = self.port.iter().flat_map(|port| ["-p".into(), port.to_string()]);
         let jumps = self.jump_list().into_iter().flat_map(|list| ["-J".into(), list]);
@@ -172,12 +172,12 @@ pub struct GivenNode {
 
 impl GivenNode {
     /// Whether an argument names a machine, and not a store.
-    pub fn is_meant(text: &str) -> bool {
+    pub(crate) fn is_meant(text: &str) -> bool {
         text.trim().starts_with(SCHEME)
             || text.split_once('=').is_some_and(|(_, rest)| rest.starts_with(SCHEME))
     }
 
-    pub fn at(label: Region, address: NodeAddress) -> Self {
+    fn at(label: Region, address: NodeAddress) -> Self {
         GivenNode {
             label,
             address,

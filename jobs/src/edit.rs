@@ -136,7 +136,7 @@ fn remove_element(list: &mut Array, at: usize) {
 }
 
 /// Sets or removes a key, and keeps the comments around its value.
-pub fn set(table: &mut dyn TableLike, key: &str, value: Option<Value>) {
+pub(crate) fn set(table: &mut dyn TableLike, key: &str, value: Option<Value>) {
     match (table.get_mut(key).and_then(Item::as_value_mut), value) {
         (Some(old), Some(mut new)) => {
             *new.decor_mut() = old.decor().clone();
@@ -171,7 +171,7 @@ pub(crate) fn set_list(table: &mut Table, key: &str, texts: &[impl AsRef<str>]) 
     }
 }
 
-pub fn jobs(document: &mut DocumentMut) -> Result<&mut ArrayOfTables, Exit> {
+pub(crate) fn jobs(document: &mut DocumentMut) -> Result<&mut ArrayOfTables, Exit> {
     let jobs = document.entry("job").or_insert(ArrayOfTables::new().into()).as_array_of_tables_mut();
     jobs.ok_or_else(|| Exit::failure("this file can be changed only if its jobs are [[job]] tables"))
 }
@@ -181,12 +181,16 @@ fn position(jobs: &ArrayOfTables, name: &str) -> Option<usize> {
 }
 
 /// The table of a job.
-pub fn job<'a>(document: &'a mut DocumentMut, name: &str) -> Result<&'a mut Table, Exit> {
+pub(crate) fn job<'a>(document: &'a mut DocumentMut, name: &str) -> Result<&'a mut Table, Exit> {
     apply(document, name, &JobArgs::default())
 }
 
 /// Creates or changes a job, and returns its table.
-pub fn apply<'a>(document: &'a mut DocumentMut, name: &str, args: &JobArgs) -> Result<&'a mut Table, Exit> {
+pub(crate) fn apply<'a>(
+    document: &'a mut DocumentMut,
+    name: &str,
+    args: &JobArgs,
+) -> Result<&'a mut Table, Exit> {
     let jobs = jobs(document)?;
     let at = position(jobs, name).unwrap_or_else(|| {
         jobs.push(Table::from_iter([("name", name)]));
@@ -240,7 +244,7 @@ pub fn apply<'a>(document: &'a mut DocumentMut, name: &str, args: &JobArgs) -> R
 }
 
 /// Removes a job with the comment right above it. Comments before a blank line stay.
-pub fn remove(document: &mut DocumentMut, name: &str) -> Result<(), Exit> {
+pub(crate) fn remove(document: &mut DocumentMut, name: &str) -> Result<(), Exit> {
     let above = |job: &Table| {
         job.decor().prefix().and_then(|text| text.as_str()).unwrap_or_default().replace('\r', "")
     };

@@ -45,7 +45,7 @@ const OF_LOGIN: [&str; 2] = [SSH_AGENT, "DBUS_SESSION_BUS_ADDRESS"];
 const SET_BY_RUN: [&str; 5] = ["FARSHORE_*", "PWD", "OLDPWD", "SHLVL", "_"];
 
 /// The variables of a job, not yet written.
-pub struct Saved {
+pub(crate) struct Saved {
     path: PathBuf,
     variables: Environment,
 }
@@ -108,7 +108,7 @@ impl Change {
 
 /// Sets the job's directory and environment in the document. Commands that stay keep theirs, also if those are
 /// the timer's. Returns the variables, if they are to be written.
-pub fn pin(
+pub(crate) fn pin(
     document: &mut DocumentMut,
     file: &JobsFile,
     (config, job): (&ConfigFile, &Job),
@@ -290,14 +290,14 @@ fn line(name: &str, value: &str) -> String {
 
 impl Saved {
     /// Writes them where only this user can read them, and backups leave them out.
-    pub fn write(&self) -> Result<(), Exit> {
+    pub(crate) fn write(&self) -> Result<(), Exit> {
         let text: String = self.variables.0.iter().map(|(name, value)| line(name, value)).collect();
         self.path.parent().map_or(Ok(()), files::make_dir)?;
         files::update(&self.path, &text, true)
     }
 
     /// Names those that not every job has.
-    pub fn describe(&self, has_commands: bool) -> Option<String> {
+    pub(crate) fn describe(&self, has_commands: bool) -> Option<String> {
         let own: String = own(&self.variables).map(|name| format!(", {name}")).collect();
         (has_commands || !own.is_empty())
             .then(|| format!("The job gets PATH, HOME, the locale{own}; --env NAME saves another variable."))
@@ -305,7 +305,7 @@ impl Saved {
 }
 
 /// Deletes the variables of a removed job.
-pub fn remove(file: &JobsFile, job: &Job) -> Result<(), Exit> {
+pub(crate) fn remove(file: &JobsFile, job: &Job) -> Result<(), Exit> {
     let path = own_path(file, job)?;
     match std::fs::remove_file(&path) {
         Err(e) if e.kind() != std::io::ErrorKind::NotFound => {

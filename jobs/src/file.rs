@@ -69,7 +69,7 @@ impl JobsFile {
     }
 
     /// Replaces the file, unless somebody else has changed it since it was read.
-    pub fn write(&mut self, document: &DocumentMut) -> Result<(), Exit> {
+    pub(crate) fn write(&mut self, document: &DocumentMut) -> Result<(), Exit> {
         let text = document.to_string();
         let config = parse(document)?;
         // The file may be a link into a collection of dotfiles.
@@ -90,7 +90,7 @@ impl JobsFile {
     }
 }
 
-pub fn parse(document: &DocumentMut) -> Result<ConfigFile, Exit> {
+pub(crate) fn parse(document: &DocumentMut) -> Result<ConfigFile, Exit> {
     ConfigFile::parse_any(&document.to_string()).map_err(Exit::failure)
 }
 

@@ -56,7 +56,7 @@ pub struct MachineBackup {
 
 impl MachineBackup {
     /// Sorted by machine. `backups` is empty if the cluster is of an earlier release.
-    pub fn list(known: &[KnownJob], backups: &[LastBackup], now_ms: u64) -> Vec<Self> {
+    pub(crate) fn list(known: &[KnownJob], backups: &[LastBackup], now_ms: u64) -> Vec<Self> {
         let sizes =
             BTreeMap::from_iter(backups.iter().map(|backup| ((&*backup.repo, &*backup.job), backup.bytes)));
         let of_job = |known: &KnownJob| {
@@ -141,7 +141,7 @@ impl MachineBackup {
     }
 
     /// Whether it has neither a job nor a backup.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.job.is_none() && self.last_good_ms.is_none()
     }
 

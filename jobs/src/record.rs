@@ -82,7 +82,7 @@ impl Record {
     }
 
     /// Whether both are of one file of jobs.
-    pub fn is_of_same_file(&self, other: &Record) -> bool {
+    pub(crate) fn is_of_same_file(&self, other: &Record) -> bool {
         (&self.user, &self.file) == (&other.user, &other.file)
     }
 }
@@ -114,14 +114,14 @@ pub fn has_saved(config: &ConfigFile, job: &Job) -> bool {
 }
 
 /// The records in a repository, newest first.
-pub async fn load(repository: &Repository) -> Result<Vec<(Record, Attachment)>, Exit> {
+pub(crate) async fn load(repository: &Repository) -> Result<Vec<(Record, Attachment)>, Exit> {
     let all = repository.attachments().await?.into_iter();
     Ok(all.filter_map(|attachment| Some((Record::decode(&attachment.bytes)?, attachment))).collect())
 }
 
 /// Puts a change of the jobs into this machine's newest record. That needs an administrator. For others, and
 /// after a failure, the next backup carries the change.
-pub async fn update(file: &JobsFile, global: &Global) {
+pub(crate) async fn update(file: &JobsFile, global: &Global) {
     let updated = async {
         let new = Record::of(file, global)?;
         let access = profile::open_any_key(global).await?;

@@ -150,7 +150,7 @@ impl JobView {
     }
 
     /// Whether this is what the cluster, or one of its findings, calls the job.
-    pub fn is_known_as(&self, name: &str, repository: &str) -> bool {
+    pub(crate) fn is_known_as(&self, name: &str, repository: &str) -> bool {
         self.repository == repository && (self.cluster_name == name || self.full_name == name)
     }
 
@@ -232,7 +232,7 @@ pub fn findings(file: &JobsFile, jobs: &[JobView]) -> Vec<Finding> {
 }
 
 /// When the timer last called, in Unix milliseconds.
-pub fn timer_called_ms(file: &JobsFile) -> Option<u64> {
+pub(crate) fn timer_called_ms(file: &JobsFile) -> Option<u64> {
     if let Heartbeat::At(at) = Heartbeat::read(&file.config.state) { Some(at) } else { None }
 }
 

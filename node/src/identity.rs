@@ -105,7 +105,7 @@ impl Identity {
 
 impl Claim {
     /// Durably sets the bootstrap id.
-    pub async fn join(self, formation: u64, disk: &dyn Disk) -> Result<Claim, IdentityError> {
+    pub(crate) async fn join(self, formation: u64, disk: &dyn Disk) -> Result<Claim, IdentityError> {
         let claim = Claim { formation, ..self };
         claim.write(disk).await?;
         Ok(claim)
@@ -150,7 +150,7 @@ impl Claim {
 
 /// Clears the bootstrap id of a node that has discarded its replica. The node adopts the id of its
 /// next leader, and a cluster that lost every replica may have none.
-pub async fn clear_bootstrap_id(disk: &dyn Disk) -> Result<(), IdentityError> {
+pub(crate) async fn clear_bootstrap_id(disk: &dyn Disk) -> Result<(), IdentityError> {
     if Identity::is_claimed(disk).await? {
         let claim = Claim::decode(&disk.read(IDENTITY_FILE, 0, LEN + 1).await?)?;
         claim.join(0, disk).await?;

@@ -53,7 +53,7 @@ const ASK_PAUSE: Duration = Duration::from_secs(2);
 /// Leaves the Raft membership and discards the corrupt replica, so that the node can start with an
 /// empty one. Returns the updated claim. Waits indefinitely for a leader. Cancel-safe: every step
 /// is idempotent.
-pub async fn reset_replica(
+pub(crate) async fn reset_replica(
     host: &Host,
     config: &Config,
     tls: &Arc<Tls>,

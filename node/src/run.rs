@@ -31,7 +31,7 @@ use crate::replica_reset::{self, ResetError};
 use crate::rpc;
 use crate::store::attachment::Attachment;
 use crate::store::{ShardStore, StoreError};
-use crate::worker::{Pacer, WorkerStatus, Workers};
+use crate::worker::{Pacer, Workers};
 use farshore_bucket::versioned::VersionedBucket;
 use farshore_core::health::NodeHealth;
 use farshore_core::host::task::Owned;
@@ -44,7 +44,6 @@ use farshore_proto::peers::Peers;
 use farshore_proto::shard_client::GrpcShards;
 use farshore_proto::tls::{Credentials, Tls, TlsError};
 use futures_util::future::{BoxFuture, OptionFuture};
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -131,7 +130,6 @@ pub struct Node {
     shared: Arc<Shared>,
     /// Holds the Raft log and the catalogue.
     state: Arc<dyn Kv>,
-    addr: String,
     workers: Workers,
     listening: Listening,
     tls: Arc<Tls>,
@@ -324,7 +322,6 @@ impl Node {
         Ok(Node {
             shared,
             state,
-            addr,
             workers,
             listening,
             tls,
@@ -380,10 +377,6 @@ impl Node {
     pub fn id(&self) -> NodeId {
         self.shared.own.id
     }
-    /// The listen address, with the port that was actually bound.
-    pub fn addr(&self) -> &str {
-        &self.addr
-    }
     /// Returns once this node has applied the cluster's first command. Cancel-safe.
     pub async fn formed(&self) {
         while !self.shared.view().is_ok_and(|view| view.cluster().is_some()) {
@@ -432,10 +425,6 @@ impl Node {
     }
     pub(crate) fn pacer(&self) -> Pacer {
         self.workers.pacer()
-    }
-    /// The status of each worker, by name.
-    pub fn workers(&self) -> BTreeMap<&'static str, WorkerStatus> {
-        self.workers.status()
     }
 }
 

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 /// When to run a worker's next step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Pace {
+pub(crate) enum Pace {
     /// More work is ready: continue at once.
     Busy,
     /// There is no work: call `wait`.
@@ -43,7 +43,7 @@ impl fmt::Display for WorkFailed {
 
 /// A background task that runs in short steps.
 #[async_trait]
-pub trait Worker: Send + 'static {
+pub(crate) trait Worker: Send + 'static {
     /// The worker's name in logs and in the status.
     fn name(&self) -> &'static str;
     /// Runs one step. A shutdown interrupts it only after a deadline, so it should be short.
@@ -71,7 +71,7 @@ pub trait Worker: Send + 'static {
 
 /// The counters of one worker.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct WorkerStatus {
+pub(crate) struct WorkerStatus {
     /// Steps that succeeded.
     pub done: u64,
     /// Steps that failed.
@@ -84,15 +84,15 @@ pub struct WorkerStatus {
 
 /// A token that signals shutdown.
 #[derive(Clone)]
-pub struct Stop(watch::Receiver<bool>);
+pub(crate) struct Stop(watch::Receiver<bool>);
 
 impl Stop {
     /// Whether shutdown was requested.
-    pub fn asked(&self) -> bool {
+    fn asked(&self) -> bool {
         *self.0.borrow()
     }
     /// Returns when shutdown is requested. Cancel-safe.
-    pub async fn wait(&mut self) {
+    pub(crate) async fn wait(&mut self) {
         // An error means that the owner was dropped, which is also a shutdown.
         let _ = self.0.wait_for(|stop| *stop).await;
     }
@@ -117,17 +117,17 @@ struct Signals {
 
 impl Pacer {
     /// Holds back or releases the idle workers that may sleep.
-    pub fn set_asleep(&self, is_asleep: bool) {
+    pub(crate) fn set_asleep(&self, is_asleep: bool) {
         self.is_asleep.send_replace(is_asleep);
     }
 
     /// Ends a worker's pause.
-    pub fn hurry(&self, worker: &'static str) {
+    pub(crate) fn hurry(&self, worker: &'static str) {
         self.signals_of(worker).hurry.notify_one();
     }
 
     /// Has a worker do all that is due, if the node runs it. Dropping the future restores its pace.
-    pub async fn catch_up(&self, worker: &'static str) -> Result<(), WorkFailed> {
+    pub(crate) async fn catch_up(&self, worker: &'static str) -> Result<(), WorkFailed> {
         let Some(signals) = self.signals.lock().expect("lock poisoned").get(worker).cloned() else {
             return Ok(());
         };
@@ -154,7 +154,7 @@ impl Pacer {
 type StatusTable = Arc<Mutex<BTreeMap<&'static str, WorkerStatus>>>;
 
 /// Owns the workers of one node. Dropping it aborts them.
-pub struct Workers {
+pub(crate) struct Workers {
     ask: watch::Sender<bool>,
     running: Vec<(&'static str, JoinHandle<()>)>,
     statuses: StatusTable,
@@ -174,7 +174,7 @@ impl Default for Workers {
 
 impl Workers {
     /// Spawns a worker, which runs until shutdown.
-    pub fn start(&mut self, worker: impl Worker) {
+    pub(crate) fn start(&mut self, worker: impl Worker) {
         self.start_after(Duration::ZERO, worker);
     }
 
@@ -198,18 +198,19 @@ impl Workers {
     }
 
     /// Returns a token with which a long step can notice shutdown.
-    pub fn stop_token(&self) -> Stop {
+    pub(crate) fn stop_token(&self) -> Stop {
         Stop(self.ask.subscribe())
     }
 
     /// The status of each worker, by name.
-    pub fn status(&self) -> BTreeMap<&'static str, WorkerStatus> {
+    #[cfg(test)]
+    pub(crate) fn status(&self) -> BTreeMap<&'static str, WorkerStatus> {
         self.statuses.lock().expect("lock poisoned").clone()
     }
 
     /// Requests shutdown and waits for the current steps. Aborts those that take longer than
     /// `within`.
-    pub async fn stop(mut self, within: Duration) {
+    pub(crate) async fn stop(mut self, within: Duration) {
         self.ask.send_replace(true);
         let deadline = Instant::now() + within;
         for (name, mut handle) in self.running.drain(..) {

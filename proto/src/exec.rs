@@ -6,7 +6,7 @@ use std::future::Future;
 
 /// Spawns through `host::task`, so that a simulated crash also ends connection and stream tasks.
 #[derive(Clone, Copy, Debug)]
-pub struct Scoped;
+pub(crate) struct Scoped;
 
 impl<F> hyper::rt::Executor<F> for Scoped
 where

@@ -11,18 +11,18 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
 /// A network that records the time of the last read on any connection that it dialled.
-pub struct LastHeard {
+pub(crate) struct LastHeard {
     net: Arc<dyn Net>,
     at: Arc<Mutex<Instant>>,
 }
 
 impl LastHeard {
-    pub fn new(net: Arc<dyn Net>) -> Arc<Self> {
+    pub(crate) fn new(net: Arc<dyn Net>) -> Arc<Self> {
         Arc::new(LastHeard { net, at: Arc::new(Mutex::new(Instant::now())) })
     }
 
     /// The time of the last read, or of creation if there was none.
-    pub fn at(&self) -> Instant {
+    pub(crate) fn at(&self) -> Instant {
         *self.at.lock().expect("lock poisoned")
     }
 }

@@ -42,7 +42,8 @@ impl Peers {
     }
 
     /// Forgets a node.
-    pub fn forget(&self, node: NodeId) {
+    #[cfg(test)]
+    pub(crate) fn forget(&self, node: NodeId) {
         self.book().remove(&node);
     }
 
@@ -55,7 +56,7 @@ impl Peers {
     }
 
     /// When the last byte arrived on the channel to a node. `None` if its address is unknown.
-    pub fn last_heard(&self, node: NodeId) -> Option<Instant> {
+    pub(crate) fn last_heard(&self, node: NodeId) -> Option<Instant> {
         self.book().get(&node).map(|entry| entry.net.at())
     }
 

@@ -270,7 +270,7 @@ impl Tls {
 
     /// Performs the server handshake and returns the caller's identity. The caller sets the
     /// deadline.
-    pub async fn accept(
+    pub(crate) async fn accept(
         &self,
         stream: Box<dyn ByteStream>,
     ) -> Result<(Box<dyn ByteStream>, Caller), TlsError> {
@@ -278,7 +278,7 @@ impl Tls {
     }
 
     /// Like [`Tls::accept`], for HTTP/1.1 instead of gRPC.
-    pub async fn accept_web(
+    pub(crate) async fn accept_web(
         &self,
         stream: Box<dyn ByteStream>,
     ) -> Result<(Box<dyn ByteStream>, Caller), TlsError> {
@@ -306,7 +306,7 @@ impl Tls {
 }
 
 /// Performs the server handshake without client authentication. The caller sets the deadline.
-pub async fn accept_guest(
+pub(crate) async fn accept_guest(
     cert_pem: &str,
     key_pem: &str,
     stream: Box<dyn ByteStream>,
@@ -323,7 +323,7 @@ pub async fn accept_guest(
 
 /// Performs the client handshake without a client certificate. The server must present a
 /// certificate for `name` that this CA has signed.
-pub async fn connect_guest(
+pub(crate) async fn connect_guest(
     ca_pem: &str,
     name: &'static str,
     stream: Box<dyn ByteStream>,

@@ -74,7 +74,7 @@ impl Authentication {
 }
 
 /// Serves until dropped. `answer` gets requests with the [`Caller`] among their extensions.
-pub async fn serve<S, B>(mut listener: Box<dyn Listener>, auth: Authentication, answer: S)
+async fn serve<S, B>(mut listener: Box<dyn Listener>, auth: Authentication, answer: S)
 where
     S: Service<http::Request<Incoming>, Response = http::Response<B>, Error = Infallible>
         + Clone

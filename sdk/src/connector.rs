@@ -14,7 +14,7 @@ use farshore_client::{Client, ConnectOptions, Repository, Secret};
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::id::ClusterId;
 use farshore_proto::tls::days_left;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// A certificate that expires in fewer days than this causes a warning.
@@ -116,11 +116,6 @@ impl Connector {
     /// Sets whether a certificate that expires within a month causes a warning. By default it does.
     pub fn warn_of_expiry(self, warns_of_expiry: bool) -> Self {
         Connector { warns_of_expiry, ..self }
-    }
-
-    /// The key that `farshore join` has given this machine for the repository, if it has one.
-    pub fn key_file(&self) -> Option<&Path> {
-        self.key_file.as_deref()
     }
 
     /// Connects to the cluster.

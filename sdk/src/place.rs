@@ -9,11 +9,11 @@ const DEADLINE: Duration = Duration::from_secs(2);
 
 /// A path that need not exist: the device and inode of each ancestor that does, the nearest first,
 /// with the rest of the path from there.
-pub struct Place(Vec<((u64, u64), PathBuf)>);
+pub(crate) struct Place(Vec<((u64, u64), PathBuf)>);
 
 impl Place {
     /// Looks up an absolute path.
-    pub fn of(path: &Path) -> Self {
+    pub(crate) fn of(path: &Path) -> Self {
         let mut real = PathBuf::new();
         for part in path.components() {
             match part {
@@ -29,12 +29,12 @@ impl Place {
     }
 
     /// The file system that it is on, or would be created on.
-    pub fn device(&self) -> u64 {
+    pub(crate) fn device(&self) -> u64 {
         self.0.first().map_or(0, |((device, _), _)| *device)
     }
 
     /// Its path from `outer`, if it is that place or inside it.
-    pub fn below(&self, outer: &Place) -> Option<PathBuf> {
+    pub(crate) fn below(&self, outer: &Place) -> Option<PathBuf> {
         let (nearest, missing) = outer.0.first()?;
         let (_, rest) = self.0.iter().find(|(id, _)| id == nearest)?;
         rest.strip_prefix(missing).ok().map(Path::to_owned)

@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 pub const PRICES_DATE: &str = "December 2026";
 
 /// The options with which a store states its own prices.
-pub const OPTIONS: [&str; 6] =
+pub(crate) const OPTIONS: [&str; 6] =
     ["storage_price", "write_price", "read_price", "egress_price", "retrieval_price", "min_days"];
 
 /// Providers bill in binary gigabytes.

@@ -330,7 +330,7 @@ impl Store {
     }
 
     /// The part of the store below `prefix`.
-    pub fn below(&self, prefix: &str) -> Store {
+    pub(crate) fn below(&self, prefix: &str) -> Store {
         if let Some(mut address) = self.sftp().filter(|address| address.path.is_empty()) {
             address.path = prefix.trim_end_matches('/').into();
             return Store { location: address.to_string(), ..self.clone() };

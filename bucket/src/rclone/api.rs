@@ -50,7 +50,7 @@ struct Refusal {
 type Reply = (Option<u64>, Bytes);
 
 impl Api {
-    pub fn new(remote: &str, env: &Environment) -> Self {
+    pub(crate) fn new(remote: &str, env: &Environment) -> Self {
         Api {
             remote: remote.into(),
             env: env.clone(),
@@ -60,18 +60,18 @@ impl Api {
     }
 
     /// Calls `operations/NAME`.
-    pub async fn call<T: DeserializeOwned>(&self, name: &str, arguments: Value) -> Result<T> {
+    pub(crate) async fn call<T: DeserializeOwned>(&self, name: &str, arguments: Value) -> Result<T> {
         let (_, body) = self.retry(|process| timed(post(process, name, arguments.clone()))).await?;
         serde_json::from_slice(&body).map_err(|why| failed(permanent(why)))
     }
 
     /// Like [`Api::call`], without retries.
-    pub async fn try_call(&self, name: &str, arguments: Value) -> Result<()> {
+    pub(crate) async fn try_call(&self, name: &str, arguments: Value) -> Result<()> {
         timed(post(self.process().await?, name, arguments)).await.map(drop)
     }
 
     /// Reads a file, or a range of it. Also returns the file's size.
-    pub async fn download(&self, name: &str, range: Option<Range<u64>>) -> Result<(u64, Bytes)> {
+    pub(crate) async fn download(&self, name: &str, range: Option<Range<u64>>) -> Result<(u64, Bytes)> {
         let path = format!("[{STORE}]/{}", utf8_percent_encode(name, ESCAPED)).replace("%2F", "/");
         let path = &path;
         let range = &range;
@@ -87,7 +87,7 @@ impl Api {
     }
 
     /// Copies a spooled file, because only a copy is checked, and renamed into place where needed.
-    pub async fn upload(&self, name: &str, payload: PutPayload) -> Result<()> {
+    pub(crate) async fn upload(&self, name: &str, payload: PutPayload) -> Result<()> {
         let bytes = &Bytes::from(payload);
         let copy = |process: Arc<Process>| async move {
             let spooling =

@@ -39,12 +39,6 @@ pub fn is_variable(name: &str) -> bool {
     name.strip_prefix("RCLONE_").is_some_and(|name| starts.iter().any(|start| name.starts_with(start)))
 }
 
-/// The files below `REMOTE:PATH`. The first request starts rclone. Multipart uploads and conditional
-/// writes are not supported.
-pub fn connect(remote: &str, env: &Environment) -> Arc<dyn ObjectStore> {
-    Arc::new(Rclone::shared(remote, env))
-}
-
 /// The client of a remote.
 #[derive(Clone)]
 pub struct Rclone(Arc<Api>);

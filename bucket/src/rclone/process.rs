@@ -56,7 +56,7 @@ pub(super) struct Process {
 
 impl Process {
     /// Starts rclone for `remote`, and waits until it answers.
-    pub async fn start(remote: &str, env: &Environment) -> io::Result<Self> {
+    pub(crate) async fn start(remote: &str, env: &Environment) -> io::Result<Self> {
         farshore_proto::tls::share_cryptography();
         let dir = private_dir()?;
         let password = HEX.encode(&random::<16>(&OsEntropy));
@@ -115,21 +115,21 @@ impl Process {
     }
 
     /// The last line of its log, which has only fatal errors.
-    pub async fn last_words(&self) -> String {
+    pub(crate) async fn last_words(&self) -> String {
         let log = tokio::fs::read_to_string(self.dir().join("log")).await.unwrap_or_default();
         log.trim().lines().last().unwrap_or_default().into()
     }
 
-    pub fn is_running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         matches!(self.child.lock().expect("lock poisoned").try_wait(), Ok(None))
     }
 
     /// A directory that is removed when the process ends.
-    pub fn dir(&self) -> &Path {
+    pub(crate) fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    pub fn request(&self, method: Method, path: &str) -> RequestBuilder {
+    pub(crate) fn request(&self, method: Method, path: &str) -> RequestBuilder {
         self.client
             .request(method, format!("http://localhost/{path}"))
             .basic_auth("farshore", Some(&self.password))

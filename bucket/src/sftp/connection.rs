@@ -53,12 +53,12 @@ pub(super) struct Session {
 }
 
 impl Connection {
-    pub fn new(address: SftpAddress) -> Self {
+    pub(crate) fn new(address: SftpAddress) -> Self {
         Connection { address, state: Mutex::new(State::Closed) }
     }
 
     /// Runs an idempotent request. It is repeated once, because a session may break unnoticed while it is idle.
-    pub async fn run<T, F>(&self, request: impl Fn(Arc<Session>) -> F) -> Result<T>
+    pub(crate) async fn run<T, F>(&self, request: impl Fn(Arc<Session>) -> F) -> Result<T>
     where
         F: Future<Output = Result<T, SftpError>>,
     {

@@ -28,13 +28,13 @@ pub(super) const EXCHANGE_MAX: Duration = Duration::from_millis(BUCKET_COMPLETE_
 
 impl Session {
     /// A directory counts as missing, as in a bucket.
-    pub async fn size_of(&self, path: &str) -> Result<Option<u64>> {
+    pub(crate) async fn size_of(&self, path: &str) -> Result<Option<u64>> {
         let found = timed(EXCHANGE_MAX, self.sftp.fs().metadata(path)).await?;
         if is_dir(&found) { Ok(None) } else { length(&found).map(Some) }
     }
 
     /// Returns the file's size, and the part of the range that it has.
-    pub async fn read(&self, path: &str, range: Range<u64>) -> Result<(u64, Bytes)> {
+    pub(crate) async fn read(&self, path: &str, range: Range<u64>) -> Result<(u64, Bytes)> {
         let mut file = timed(EXCHANGE_MAX, self.sftp.open(path)).await?;
         let size = length(&timed(EXCHANGE_MAX, file.metadata()).await?)?;
         let end = range.end.min(size);
@@ -45,7 +45,7 @@ impl Session {
     }
 
     /// The file appears under its name only when it is whole and, where the server can, synced.
-    pub async fn write(&self, path: &str, bytes: &Bytes) -> Result<()> {
+    pub(crate) async fn write(&self, path: &str, bytes: &Bytes) -> Result<()> {
         let partial = format!("{path}.{}{PARTIAL}", HEXLOWER.encode(&random::<6>(&OsEntropy)));
         let written = async {
             self.upload(&partial, bytes).await?;
@@ -109,12 +109,12 @@ impl Session {
         space.is_ok_and(|space| space.bavail.saturating_mul(space.frsize) <= needed as u64)
     }
 
-    pub async fn remove(&self, path: &str) -> Result<()> {
+    pub(crate) async fn remove(&self, path: &str) -> Result<()> {
         timed(EXCHANGE_MAX, self.sftp.fs().remove_file(path)).await
     }
 
     /// The entries of a directory, with links followed. A missing directory has none.
-    pub async fn list(&self, dir: &str) -> Result<Vec<(String, MetaData)>> {
+    pub(crate) async fn list(&self, dir: &str) -> Result<Vec<(String, MetaData)>> {
         let entries = match timed(EXCHANGE_MAX, self.sftp.fs().open_dir(dir)).await {
             Err(error) if is_missing(&error) => return Ok(Vec::new()),
             opened => opened?.read_dir(),

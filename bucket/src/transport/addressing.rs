@@ -28,7 +28,7 @@ pub(crate) struct Addressing {
 }
 
 impl Addressing {
-    pub fn new(endpoint: &str, bucket: &str, prefix: &str) -> Option<Self> {
+    pub(crate) fn new(endpoint: &str, bucket: &str, prefix: &str) -> Option<Self> {
         let endpoint = endpoint.trim_end_matches('/');
         let prefix = format!("{prefix}/");
         let prefix = utf8_percent_encode(prefix.trim_start_matches('/'), ESCAPED);

@@ -53,7 +53,7 @@ impl Server {
     }
 
     /// The server's time in Unix milliseconds, by its last response.
-    pub fn now_ms(&self) -> Option<u64> {
+    pub(crate) fn now_ms(&self) -> Option<u64> {
         self.date.lock().expect("lock poisoned").map(|(ms, seen)| ms + seen.elapsed().as_millis() as u64)
     }
 }

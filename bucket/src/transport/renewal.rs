@@ -36,7 +36,7 @@ pub(crate) struct Renewal {
 }
 
 impl Renewal {
-    pub fn new(obtain: Obtain) -> Self {
+    pub(crate) fn new(obtain: Obtain) -> Self {
         Renewal { obtain: Some(obtain), ..Renewal::default() }
     }
 

@@ -51,7 +51,7 @@ const BY_COMMAND: [(&str, &[&str]); 5] = [
 ];
 
 /// Adds the flags to the parser, hidden from the help.
-pub fn accept(command: Command) -> Command {
+pub(crate) fn accept(command: Command) -> Command {
     let global = GLOBAL.iter().copied().map(flag).chain([flag("option=").short('o')]);
     let add = |command: Command| {
         let own = BY_COMMAND.iter().filter(|(name, _)| *name == command.get_name());

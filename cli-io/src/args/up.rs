@@ -105,7 +105,7 @@ impl fmt::Debug for Keys {
 
 impl Keys {
     /// Gives the store at a position its keys, if it has any.
-    pub fn apply(&self, at: usize, store: &mut Store) {
+    fn apply(&self, at: usize, store: &mut Store) {
         self.0
             .get(at)
             .into_iter()

@@ -25,7 +25,7 @@ pub fn is_old(used_ms: u64, max_age_days: u64) -> bool {
 }
 
 /// Removes the caches of repositories that are no longer used. A failure only causes a warning.
-pub fn remove_old(cache: &Cache, global: &Global) {
+pub(crate) fn remove_old(cache: &Cache, global: &Global) {
     let removed = cache.repositories().and_then(|all| {
         let mut old = all.into_iter().filter(|(_, used_ms)| is_old(*used_ms, LOCAL_CACHE_UNUSED_DAYS));
         old.try_for_each(|(repo, _)| cache.remove(repo))

@@ -54,7 +54,7 @@ impl<'a> ExcludeCheck<'a> {
         }
     }
 
-    pub fn warning(&mut self, text: &[u8], case: Case) -> Option<String> {
+    pub(crate) fn warning(&mut self, text: &[u8], case: Case) -> Option<String> {
         self.checks_left = self.checks_left.checked_sub(self.sources.len().max(1))?;
         if text.starts_with(b"!") {
             return None;

@@ -17,7 +17,7 @@ const START_SILENT_MAX: Duration = Duration::from_secs(4);
 static HELD: Mutex<BTreeMap<PathBuf, Hold>> = Mutex::const_new(BTreeMap::new());
 
 /// Starts the cluster if necessary. A job passes its own variables.
-pub async fn hold(dir: &Path, env: Option<&Environment>) -> Result<(), Exit> {
+pub(crate) async fn hold(dir: &Path, env: Option<&Environment>) -> Result<(), Exit> {
     let mut held = HELD.lock().await;
     if held.contains_key(dir) {
         return Ok(());

@@ -24,12 +24,12 @@ pub struct Passphrase {
 
 impl Passphrase {
     /// The passphrase for a new key.
-    pub fn for_new_key(self) -> Result<String, Exit> {
+    pub(crate) fn for_new_key(self) -> Result<String, Exit> {
         self.primary
     }
 
     /// The interpretations to try on existing keys: the most likely one, then the others.
-    pub fn candidates(self) -> Result<(String, Vec<String>), Exit> {
+    pub(crate) fn candidates(self) -> Result<(String, Vec<String>), Exit> {
         let mut others = self.others;
         others.retain(|other| !other.is_empty());
         let first = self.primary.or_else(|why| others.pop().ok_or(why))?;

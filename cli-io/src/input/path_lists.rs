@@ -219,7 +219,7 @@ pub fn verbatim(file: &Path) -> Result<Vec<OsString>, Exit> {
 }
 
 /// Reads NUL-terminated paths.
-pub fn raw(file: &Path) -> Result<Vec<OsString>, Exit> {
+fn raw(file: &Path) -> Result<Vec<OsString>, Exit> {
     let text = list_bytes(file)?;
     let Some(text) = text.strip_suffix(b"\0") else {
         return if text.is_empty() {

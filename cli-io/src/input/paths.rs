@@ -39,7 +39,7 @@ pub fn cache_dir(given: Option<&Path>) -> Result<Option<PathBuf>, Exit> {
 }
 
 /// Reads a list from a file, or from standard input for `-`.
-pub fn list_bytes(path: &Path) -> Result<Vec<u8>, Exit> {
+pub(crate) fn list_bytes(path: &Path) -> Result<Vec<u8>, Exit> {
     let read = match path.as_os_str().as_encoded_bytes() {
         b"-" => read_bounded(std::io::stdin(), LIST_FILE_BYTES_MAX),
         _ => std::fs::File::open(path).and_then(|file| read_bounded(file, LIST_FILE_BYTES_MAX)),
@@ -48,7 +48,7 @@ pub fn list_bytes(path: &Path) -> Result<Vec<u8>, Exit> {
 }
 
 /// Like [`list_bytes`] for a text list. Decodes UTF-16 and strips a byte order mark.
-pub fn list_text(path: &Path) -> Result<Vec<u8>, Exit> {
+pub(crate) fn list_text(path: &Path) -> Result<Vec<u8>, Exit> {
     let bytes = list_bytes(path)?;
     let decoded =
         text::decode(&bytes).map_err(|e| Exit::failure(format!("cannot read {}: {e}", path.display())))?;
@@ -60,6 +60,6 @@ pub fn list_text(path: &Path) -> Result<Vec<u8>, Exit> {
 }
 
 /// The trimmed lines of a list, without blank lines and comments.
-pub fn entries(list: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn entries(list: &[u8]) -> impl Iterator<Item = &[u8]> {
     text::lines(list).map(text::trim).filter(|line| !line.is_empty() && !line.starts_with(b"#"))
 }

@@ -48,7 +48,7 @@ pub fn print(value: &impl Serialize) {
 }
 
 /// Prints one line of JSON to standard error.
-pub fn eprint(value: &impl Serialize) {
+pub(crate) fn eprint(value: &impl Serialize) {
     eprintln!("{}", to_value(value));
 }
 

@@ -25,7 +25,7 @@ impl Announcer {
         let _ = self.files.send(is_patched.then(|| path.into()));
     }
 
-    pub fn disk(&self, path: &[u8]) {
+    pub(crate) fn disk(&self, path: &[u8]) {
         let _ = self.files.send(Some(path.into()));
     }
 }

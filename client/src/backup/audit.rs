@@ -35,7 +35,7 @@ pub(super) struct Earlier {
 
 impl Earlier {
     /// The digest of the file systems at a path, in this snapshot or in one of its fillers.
-    pub fn volumes_of(&self, filler: &(Vec<u8>, u64)) -> Option<u64> {
+    pub(crate) fn volumes_of(&self, filler: &(Vec<u8>, u64)) -> Option<u64> {
         let Scope { fillers, evidence, .. } = &self.scope;
         match fillers.iter().position(|own| own == filler) {
             Some(at) => *evidence.filler_volumes.get(at)?,

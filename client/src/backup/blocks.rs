@@ -5,19 +5,19 @@ use bytes::Bytes;
 use std::io;
 
 /// Bytes per read.
-pub const BLOCK_BYTES: usize = 2 << 20;
+pub(crate) const BLOCK_BYTES: usize = 2 << 20;
 /// A longer file is damaged or endless.
 const FILE_BYTES_MAX: u64 = 1 << 50;
 
 /// The next part of a file.
-pub enum Block {
+pub(crate) enum Block {
     Data(Bytes),
     /// A run of zeros of this length, which was not read.
     Hole(u64),
 }
 
 /// Reads a file block by block.
-pub struct Blocks {
+pub(crate) struct Blocks {
     file: Box<dyn SourceFile>,
     offset: u64,
     /// The length that `stat` reported when the file was opened, if any.
@@ -27,23 +27,23 @@ pub struct Blocks {
 
 impl Blocks {
     /// Continues reading a file of which `offset` bytes were already read.
-    pub fn new(file: Box<dyn SourceFile>, offset: u64, stated: Option<u64>) -> io::Result<Self> {
+    pub(crate) fn new(file: Box<dyn SourceFile>, offset: u64, stated: Option<u64>) -> io::Result<Self> {
         check_length(stated.unwrap_or(0))?;
         Ok(Blocks { file, offset, stated, ended: false })
     }
 
     /// Whether the last block was returned.
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.ended
     }
 
     /// The file's current size, timestamps and inode.
-    pub async fn fingerprint(&mut self) -> io::Result<Fingerprint> {
+    pub(crate) async fn fingerprint(&mut self) -> io::Result<Fingerprint> {
         self.file.fingerprint().await
     }
 
     /// Reads the next block.
-    pub async fn next(&mut self) -> io::Result<Block> {
+    pub(crate) async fn next(&mut self) -> io::Result<Block> {
         let left = self.stated.and_then(|stated| stated.checked_sub(self.offset));
         if let hole @ 1.. = self.file.skip_hole(left.unwrap_or(0)).await? {
             self.offset += hole;

@@ -27,7 +27,7 @@ const NEW_SHARE: u64 = 20;
 const BACKOFF_MS: u64 = 10_000;
 
 /// The checkpoints of one backup.
-pub struct Checkpoints<'a> {
+pub(crate) struct Checkpoints<'a> {
     ctx: &'a Context,
     session: SessionId,
     group: [u8; 16],
@@ -40,7 +40,12 @@ pub struct Checkpoints<'a> {
 
 impl<'a> Checkpoints<'a> {
     /// Starts with no checkpoint.
-    pub fn new(ctx: &'a Context, session: SessionId, group: [u8; 16], options: &'a super::Options) -> Self {
+    pub(crate) fn new(
+        ctx: &'a Context,
+        session: SessionId,
+        group: [u8; 16],
+        options: &'a super::Options,
+    ) -> Self {
         Checkpoints { ctx, session, group, options, own: Mutex::default(), in_flight: Default::default() }
     }
 
@@ -71,7 +76,7 @@ impl<'a> Checkpoints<'a> {
     /// attempt may succeed.
     ///
     /// Cancel-safe: a checkpoint in flight may or may not be committed.
-    pub async fn run(&self, tracker: &ChunkTracker, report: &Report) {
+    pub(crate) async fn run(&self, tracker: &ChunkTracker, report: &Report) {
         let pause_ms = self.options.checkpoint_ms.unwrap_or(CHECKPOINT_MS);
         let poll_ms = pause_ms.min(POLL_MS);
         let mut checkpointed = 0;
@@ -136,14 +141,14 @@ impl<'a> Checkpoints<'a> {
     }
 
     /// The checkpoint that the next commit replaces.
-    pub fn last(&self) -> Option<SnapshotId> {
+    pub(crate) fn last(&self) -> Option<SnapshotId> {
         self.own().last().copied()
     }
 
     /// Removes the checkpoints that the committed snapshot supersedes: those of earlier backups of
     /// its group, and this backup's own if a response was lost. Errors are ignored because
     /// checkpoints expire. A put-only key cannot remove them and relies on that expiry.
-    pub async fn clear(&self, earlier: &[SnapshotId]) {
+    pub(crate) async fn clear(&self, earlier: &[SnapshotId]) {
         let last = self.last();
         let own = std::mem::take(&mut *self.own());
         let snapshots: Vec<SnapshotId> =
@@ -165,7 +170,7 @@ impl<'a> Checkpoints<'a> {
 
     /// Removes this backup's checkpoints when no snapshot will replace them. The parent snapshot
     /// already references their data.
-    pub async fn give_up(&self) {
+    pub(crate) async fn give_up(&self) {
         let own = std::mem::take(&mut *self.own());
         self.clear(&own).await;
     }

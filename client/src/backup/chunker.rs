@@ -68,7 +68,7 @@ impl Chunker {
 
     /// Creates a chunker that cuts fixed-size chunks of the maximum size. It suits disk images,
     /// whose blocks change in place.
-    pub fn even(table: Arc<GearTable>, sizes: ChunkSizes) -> Self {
+    pub(crate) fn even(table: Arc<GearTable>, sizes: ChunkSizes) -> Self {
         Chunker { even: true, ..Self::new(table, sizes) }
     }
 

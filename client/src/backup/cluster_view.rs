@@ -90,7 +90,7 @@ impl ClusterView {
 
     /// The view that follows this one. A node that is down may recover long before the next, so it stays
     /// a candidate. Once the cluster knows of a failure, its record also tells when that is over.
-    pub fn refreshed(&self, ctx: &Context, topology: Topology, policy: Policy) -> Result<Self> {
+    pub(crate) fn refreshed(&self, ctx: &Context, topology: Topology, policy: Policy) -> Result<Self> {
         let new = ClusterView::new(ctx, topology, policy)?;
         self.excluded()
             .retain(|id, at| at.elapsed() < EXCLUDED_FOR && new.candidates.iter().any(|up| up.id == *id));
@@ -107,7 +107,7 @@ impl ClusterView {
     }
 
     /// Leaves out nodes that refuse writes, unless the policy needs them. They may work again by now.
-    pub fn avoid(&self, refusing: Vec<NodeId>) {
+    pub(crate) fn avoid(&self, refusing: Vec<NodeId>) {
         if refusing.is_empty() {
             return;
         }
@@ -121,7 +121,7 @@ impl ClusterView {
         }
     }
 
-    pub fn note_space(&self, spaces: &[NodeSpace]) {
+    pub(crate) fn note_space(&self, spaces: &[NodeSpace]) {
         for NodeSpace { node, used, free, .. } in spaces {
             let size = used.saturating_add(*free);
             self.sizes.lock().expect("lock poisoned").insert(NodeId(*node), size.max(1));
@@ -132,7 +132,7 @@ impl ClusterView {
     }
 
     /// Leaves out nodes that the cluster has found down, as if they had failed this client.
-    pub fn give_up(&self, down: &[NodeId]) {
+    pub(crate) fn give_up(&self, down: &[NodeId]) {
         for node in down {
             self.health.record_failure(*node, &ShardError::Unreachable(*node, "it is down".into()));
             self.excluded().insert(*node, Instant::now());
@@ -140,7 +140,7 @@ impl ClusterView {
     }
 
     /// Leaves out a straggler if the pack stays fully redundant without it, and returns whether it does.
-    pub fn pass_over(&self, node: NodeId) -> bool {
+    pub(crate) fn pass_over(&self, node: NodeId) -> bool {
         let mut handicaps = self.handicap_kinds();
         // A full node stays full, which narrows the layout at no cost in space.
         let handicap = *handicaps.entry(node).or_insert(Handicap::Late);
@@ -151,12 +151,12 @@ impl ClusterView {
         is_dispensable
     }
 
-    pub fn is_handicapped(&self, node: NodeId) -> bool {
+    pub(crate) fn is_handicapped(&self, node: NodeId) -> bool {
         self.handicaps().contains_key(&node)
     }
 
     /// Notes which nodes could not take their share of a pack, and which could.
-    pub fn note_result(&self, scattered: &Scattered) {
+    pub(crate) fn note_result(&self, scattered: &Scattered) {
         let mut handicaps = self.handicaps();
         for holder in scattered.shards.iter().filter_map(|shard| shard.node) {
             handicaps.remove(&holder);
@@ -179,7 +179,7 @@ impl ClusterView {
         self.handicaps().iter().map(|(node, (handicap, _))| (*node, *handicap)).collect()
     }
 
-    pub fn refusing(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
+    pub(crate) fn refusing(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
         self.refusing.lock().expect("lock poisoned")
     }
 
@@ -199,7 +199,7 @@ impl ClusterView {
     }
 
     /// A layout in which the next pack is fully redundant, if there is one. See [`Layout::choose`].
-    pub fn full_layout(&self, draw: u32) -> Option<Layout> {
+    pub(crate) fn full_layout(&self, draw: u32) -> Option<Layout> {
         self.layout_with(&self.handicap_kinds(), draw)
     }
 
@@ -216,13 +216,13 @@ impl ClusterView {
     }
 
     /// The scheme for all nodes that are present.
-    pub fn scheme(&self) -> Scheme {
+    pub(crate) fn scheme(&self) -> Scheme {
         let unusable = self.unusable(self.excluded().keys().copied());
         scheme_without(&self.policy, &self.topology.nodes, &unusable, self.full_scheme)
     }
 
     /// A scheme that keeps the policy, for a pack that does not.
-    pub fn narrower(&self, scattered: &Scattered, tried: Scheme) -> Option<Scheme> {
+    pub(crate) fn narrower(&self, scattered: &Scattered, tried: Scheme) -> Option<Scheme> {
         if scattered.level > Level::Shared {
             narrower_scheme(&self.policy, &self.topology.nodes, &self.unusable(self.failed(scattered)), tried)
         } else {
@@ -231,7 +231,7 @@ impl ClusterView {
     }
 
     /// A scheme in which a pack fares better than it did. Later packs get it too.
-    pub fn adapt(&self, scattered: &Scattered, tried: Scheme) -> Option<Scheme> {
+    pub(crate) fn adapt(&self, scattered: &Scattered, tried: Scheme) -> Option<Scheme> {
         let better = if self.meets_floor(scattered, tried) || !scattered.full.is_empty() {
             self.narrower(scattered, tried)?
         } else {
@@ -256,7 +256,7 @@ impl ClusterView {
         self.candidates.iter().map(|node| node.id).filter(has_failed)
     }
 
-    pub fn meets_floor(&self, scattered: &Scattered, scheme: Scheme) -> bool {
+    pub(crate) fn meets_floor(&self, scattered: &Scattered, scheme: Scheme) -> bool {
         floor_holds(&scattered.shards, scheme, self.policy.floor_nodes)
     }
 
@@ -264,7 +264,7 @@ impl ClusterView {
     /// unreachable our own network is probably down: both cases get the full retry budget.
     /// Otherwise the backup waits no longer than it has run, because a young backup loses little by
     /// failing.
-    pub fn retry_timeout(&self, scattered: &Scattered, began: Instant) -> Duration {
+    pub(crate) fn retry_timeout(&self, scattered: &Scattered, began: Instant) -> Duration {
         let failed = scattered.failed.iter();
         let unreachable = failed.filter(|(_, error)| matches!(error, ShardError::Unreachable(..)));
         let unreachable: BTreeSet<NodeId> = unreachable.map(|(node, _)| *node).collect();

@@ -18,7 +18,7 @@ const PACKS_AT_ONCE: usize = 16;
 const _: () = assert!(PACKS_AT_ONCE <= farshore_core::limits::COMMIT_PACKS_MAX);
 
 /// The commit stage.
-pub struct Commit<'a> {
+pub(crate) struct Commit<'a> {
     /// The catalogue to commit to.
     pub catalogue: &'a dyn CatalogueApi,
     /// The session that owns the packs.
@@ -31,7 +31,7 @@ pub struct Commit<'a> {
 
 impl Commit<'_> {
     /// Runs until the last upload is done.
-    pub async fn run(self, mut uploads: Receiver<Uploaded>) -> Result<()> {
+    pub(crate) async fn run(self, mut uploads: Receiver<Uploaded>) -> Result<()> {
         let mut waiting: Vec<Uploaded> = Vec::with_capacity(PACKS_AT_ONCE);
         loop {
             if waiting.is_empty() && uploads.recv_many(&mut waiting, PACKS_AT_ONCE).await == 0 {

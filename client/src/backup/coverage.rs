@@ -52,7 +52,7 @@ pub(super) struct Coverage {
 
 impl Coverage {
     /// Has the report count what is saved below each mount point and source.
-    pub async fn begin(
+    pub(crate) async fn begin(
         run: &Run<'_>,
         group: [u8; 16],
         base: Option<(&ParentSnapshot, Scope)>,
@@ -165,7 +165,7 @@ impl Coverage {
     }
 
     /// Once the source is read, records its file systems, and reports the mounts that have gone as gaps.
-    pub async fn end(&mut self, run: &Run<'_>) {
+    pub(crate) async fn end(&mut self, run: &Run<'_>) {
         if self.is_copy {
             return;
         }
@@ -216,12 +216,12 @@ impl Coverage {
     }
 
     /// Whether this is a job's backup of files, which must account for what the job had.
-    pub fn needs_audit(&self) -> bool {
+    pub(crate) fn needs_audit(&self) -> bool {
         !self.is_copy && self.scope.origin.job.is_some() && self.scope.kind == SourceKind::Files
     }
 
     /// Reports what the job had, and now leaves out without the user's word. Call it after `end`.
-    pub async fn audit(
+    pub(crate) async fn audit(
         &mut self,
         run: &Run<'_>,
         job_run: &JobRun,
@@ -297,7 +297,7 @@ impl Coverage {
     }
 
     /// Records the system, and names the disks that the previous snapshot did not skip. Call it after `end`.
-    pub fn add_system(&mut self, Run { report, .. }: &Run<'_>, system: &System) {
+    pub(crate) fn add_system(&mut self, Run { report, .. }: &Run<'_>, system: &System) {
         let named = report
             .take_acl_accounts()
             .into_iter()
@@ -320,7 +320,7 @@ impl Coverage {
     }
 
     /// Whether the parent can stand for this snapshot if their trees are equal. A job needs one of its own.
-    pub fn is_unchanged(&self, parent: &SnapshotInfo) -> bool {
+    pub(crate) fn is_unchanged(&self, parent: &SnapshotInfo) -> bool {
         let Scope { origin, mounts, system, evidence, .. } = &self.scope;
         self.previous.as_ref().is_none_or(|Earlier { info, scope: was, .. }| {
             let is_own =
@@ -334,7 +334,7 @@ impl Coverage {
     }
 
     /// Returns the scope, and tags a snapshot that has collapsed.
-    pub async fn finish(self, run: &Run<'_>, info: &mut SnapshotInfo) -> Scope {
+    pub(crate) async fn finish(self, run: &Run<'_>, info: &mut SnapshotInfo) -> Scope {
         let of_gaps = self.predecessor().map(|last| fillers(gaps(info, &self.scope), last));
         let is_audited = self.needs_audit();
         let Coverage { mut scope, mut earlier, last_run, fillers: readable, starts_chain, .. } = self;

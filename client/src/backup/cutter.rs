@@ -9,7 +9,7 @@ use farshore_core::catalogue::PackKind;
 use farshore_core::id::ChunkId;
 
 /// The next chunks of a file. A chunk is a `T`.
-pub enum Cut<T = (ChunkId, Bytes)> {
+pub(crate) enum Cut<T = (ChunkId, Bytes)> {
     Chunk(T),
     /// The chunk that a run of zeros is cut into.
     Zeros(T),
@@ -18,10 +18,10 @@ pub enum Cut<T = (ChunkId, Bytes)> {
 }
 
 /// A chunk as slices of blocks.
-pub type Parts = Vec<Bytes>;
+pub(crate) type Parts = Vec<Bytes>;
 
 /// Joins and hashes chunks. One within a single block is not copied.
-pub fn hash(keys: &RepoKeys, cuts: Vec<Cut<Parts>>) -> Vec<Cut> {
+pub(crate) fn hash(keys: &RepoKeys, cuts: Vec<Cut<Parts>>) -> Vec<Cut> {
     let hashed = |parts: Parts| {
         let plain = match &parts[..] {
             [whole] => whole.clone(),
@@ -38,7 +38,7 @@ pub fn hash(keys: &RepoKeys, cuts: Vec<Cut<Parts>>) -> Vec<Cut> {
 }
 
 /// Chunking state of one file.
-pub struct Cutter {
+pub(crate) struct Cutter {
     chunker: Chunker,
     /// The start of the current chunk.
     pending: Parts,
@@ -48,12 +48,17 @@ pub struct Cutter {
 }
 
 impl Cutter {
-    pub fn new(chunker: Chunker) -> Self {
+    pub(crate) fn new(chunker: Chunker) -> Self {
         Cutter { chunker, pending: Vec::new(), zeros_len: None, cuts: Vec::new() }
     }
 
     /// The chunks that this block completes. Without its `candidates`, the block is scanned.
-    pub fn cut(&mut self, block: Block, candidates: Option<&[Candidate]>, is_last: bool) -> Vec<Cut<Parts>> {
+    pub(crate) fn cut(
+        &mut self,
+        block: Block,
+        candidates: Option<&[Candidate]>,
+        is_last: bool,
+    ) -> Vec<Cut<Parts>> {
         match block {
             Block::Data(mut bytes) => {
                 while !bytes.is_empty() {

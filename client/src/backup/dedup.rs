@@ -18,7 +18,7 @@ const BATCHING: Batching = Batching { items_max: 1_024, in_flight: 8 };
 const URGENT_BYTES_MIN: usize = 3 << 20;
 
 /// The deduplication stage.
-pub struct Dedup<'a> {
+pub(crate) struct Dedup<'a> {
     /// The catalogue that answers lookups.
     pub catalogue: &'a dyn CatalogueApi,
     /// The session that protects chunks found present from garbage collection.
@@ -39,7 +39,7 @@ pub struct Dedup<'a> {
 
 impl Dedup<'_> {
     /// Runs until the tree is built.
-    pub async fn run(self, chunks: Receiver<BudgetedChunk>) -> Result<()> {
+    pub(crate) async fn run(self, chunks: Receiver<BudgetedChunk>) -> Result<()> {
         // Waiting chunks hold memory that the earlier stages need.
         let is_urgent = |batch: &[BudgetedChunk]| {
             self.room.available_permits() < self.room_bytes / 2

@@ -55,18 +55,18 @@ struct Observed {
 }
 
 impl Observer {
-    pub fn file_opened(&self, path: &[u8], head: &[u8]) {
+    pub(crate) fn file_opened(&self, path: &[u8], head: &[u8]) {
         if is_scrambled(head) {
             self.0.lock().expect("lock poisoned").pending.insert(path.into());
         }
     }
 
     /// Notes that a file mostly starts as it did in its last backup, so it was scrambled then if it is now.
-    pub fn start_kept(&self, path: &[u8]) {
+    pub(crate) fn start_kept(&self, path: &[u8]) {
         self.0.lock().expect("lock poisoned").pending.remove(path);
     }
 
-    pub fn file_done(&self, path: &[u8], bytes: u64, change: Change) {
+    pub(crate) fn file_done(&self, path: &[u8], bytes: u64, change: Change) {
         let mut observed = self.0.lock().expect("lock poisoned");
         match (observed.pending.remove(path), change) {
             (_, Change::Unmodified) => add(&mut observed.unmodified, bytes),

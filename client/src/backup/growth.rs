@@ -21,7 +21,7 @@ pub(super) struct Growth {
 }
 
 impl Growth {
-    pub fn begin_second_read(&mut self) {
+    pub(crate) fn begin_second_read(&mut self) {
         self.repeated = Some(0);
     }
 
@@ -45,11 +45,11 @@ impl Growth {
     }
 
     /// For a part of the file that cannot be compared.
-    pub fn give_up(&mut self) {
+    pub(crate) fn give_up(&mut self) {
         self.is_disproved = true;
     }
 
-    pub fn has_same_start(&self) -> bool {
+    pub(crate) fn has_same_start(&self) -> bool {
         !self.is_disproved && self.repeated == Some(self.first.len())
     }
 }

@@ -6,7 +6,7 @@ use crate::format::ContentChunk;
 use std::collections::BTreeMap;
 
 /// Maximum chunks in the cache, which take a few MiB.
-pub const CHUNKS_MAX: usize = 65_536;
+pub(crate) const CHUNKS_MAX: usize = 65_536;
 /// Maximum files in the cache. Empty files have no chunks, so they need their own bound.
 const FILES_MAX: usize = 65_536;
 
@@ -69,7 +69,7 @@ impl HardLinks {
 
     /// Records the result of reading a link: the file's fingerprint after the last byte, and its
     /// chunks. `None` means that the result cannot be reused.
-    pub fn note(&mut self, meta: &Meta, read: Option<(Fingerprint, Vec<ContentChunk>)>) {
+    pub(crate) fn note(&mut self, meta: &Meta, read: Option<(Fingerprint, Vec<ContentChunk>)>) {
         let Some(key) = key(meta) else { return };
         self.forget(key);
         let Some((seen, chunks)) = read else { return };
@@ -83,7 +83,7 @@ impl HardLinks {
     }
 
     /// The cached chunks of this file, if it has not changed since they were read.
-    pub fn chunks_of(&mut self, stat: &Stat) -> Option<Vec<ContentChunk>> {
+    pub(crate) fn chunks_of(&mut self, stat: &Stat) -> Option<Vec<ContentChunk>> {
         let key = key(&stat.meta)?;
         let Some(CachedFile::Read { seen, chunks, names_left }) = self.files.get_mut(&key) else {
             return None;

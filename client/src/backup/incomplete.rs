@@ -30,11 +30,11 @@ pub(crate) struct Found {
 }
 
 impl IncompletePaths {
-    pub fn accepting(patterns: &[Pattern]) -> Self {
+    pub(crate) fn accepting(patterns: &[Pattern]) -> Self {
         IncompletePaths { accepted: PatternList::new(patterns), found: Mutex::default() }
     }
 
-    pub fn found(&self) -> MutexGuard<'_, Found> {
+    pub(crate) fn found(&self) -> MutexGuard<'_, Found> {
         self.found.lock().expect("lock poisoned")
     }
 

@@ -16,24 +16,14 @@ use std::time::Duration;
 const CLOSE_MS: u64 = 3_000;
 
 /// An open session. If it is dropped without `close`, the session expires.
-pub struct Lease {
+pub(crate) struct Lease {
     catalogue: Arc<dyn CatalogueApi>,
     id: SessionId,
     _renewal: Owned,
 }
 
 impl Lease {
-    /// Opens a session and keeps it alive. `seen` is the applied index of a topology read just
-    /// before.
-    pub async fn open(
-        catalogue: &Arc<dyn CatalogueApi>,
-        entropy: &dyn Entropy,
-        repo: RepoId,
-        seen: u64,
-    ) -> Result<Self> {
-        Self::open_for(false, catalogue, entropy, repo, seen).await
-    }
-
+    /// Opens a session and keeps it alive. `seen` is the applied index of a topology read just before.
     pub(super) async fn open_for(
         is_stream: bool,
         catalogue: &Arc<dyn CatalogueApi>,
@@ -61,11 +51,11 @@ impl Lease {
         Ok(Lease { catalogue: catalogue.clone(), id, _renewal: renewal })
     }
     /// The session's id.
-    pub fn id(&self) -> SessionId {
+    pub(crate) fn id(&self) -> SessionId {
         self.id
     }
     /// Closes the session. Errors are only logged, because the session expires anyway.
-    pub async fn close(self) {
+    pub(crate) async fn close(self) {
         let close = self.catalogue.close_session(self.id);
         match tokio::time::timeout(Duration::from_millis(CLOSE_MS), close).await {
             Ok(Ok(())) => {}
@@ -85,7 +75,7 @@ mod tests {
     async fn closing_times_out_if_the_cluster_is_unreachable() {
         let cluster = MemoryCluster::new(3, 2);
         let catalogue: Arc<dyn CatalogueApi> = cluster.clone();
-        let lease = Lease::open(&catalogue, &real::OsEntropy, RepoId([1; 16]), 1).await.unwrap();
+        let lease = Lease::open_for(false, &catalogue, &real::OsEntropy, RepoId([1; 16]), 1).await.unwrap();
         cluster.state().closing_hangs = true;
         let done = tokio::time::timeout(Duration::from_secs(5), lease.close()).await;
         done.expect("the session expires by itself");

@@ -3,34 +3,22 @@
 
 use crate::error::{Error, Result};
 use farshore_core::id::Ordinal;
-use farshore_core::level::{LEVEL_FIRST, LEVEL_LIVE_PARTS};
+use farshore_core::level::LEVEL_LIVE_PARTS;
 use farshore_core::limits::SNAPSHOT_BITMAP_BYTES_MAX;
 use roaring::RoaringTreemap;
 
 /// A set of chunk ordinals.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct LiveSet(RoaringTreemap);
+pub(crate) struct LiveSet(RoaringTreemap);
 
 impl LiveSet {
     /// Adds an ordinal.
-    pub fn insert(&mut self, ordinal: Ordinal) {
+    pub(crate) fn insert(&mut self, ordinal: Ordinal) {
         self.0.insert(ordinal.0);
-    }
-    /// The number of ordinals.
-    pub fn len(&self) -> u64 {
-        self.0.len()
-    }
-    /// Whether the set is empty.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-    /// Serializes the set for one snapshot record. Fails if it exceeds the record's size limit.
-    pub fn encode(&mut self) -> Result<Vec<u8>> {
-        self.encode_for(LEVEL_FIRST)
     }
     /// Serializes the set for a cluster at this feature level. There is no size limit if the cluster
     /// takes live sets in parts.
-    pub fn encode_for(&mut self, level: u32) -> Result<Vec<u8>> {
+    pub(crate) fn encode_for(&mut self, level: u32) -> Result<Vec<u8>> {
         self.0.optimize();
         if level < LEVEL_LIVE_PARTS && self.0.serialized_size() > SNAPSHOT_BITMAP_BYTES_MAX {
             return Err(Error::Invalid(format!(

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 const INTERVAL_MIN: Duration = Duration::from_millis(20);
 
 /// Limits of a stage's lookups.
-pub struct Batching {
+pub(crate) struct Batching {
     /// Most items per lookup.
     pub items_max: usize,
     /// Most lookups in flight.
@@ -26,7 +26,7 @@ impl Batching {
     /// A small lookup costs both sides about as much as a large one. While one is in flight or
     /// has only just begun, the next therefore starts only if its batch is full or `is_urgent`. The
     /// longer the round trip, the more batches fill up, so the lookups in flight follow the link.
-    pub async fn run<T, F: Future<Output = Result<Vec<T>>>>(
+    pub(crate) async fn run<T, F: Future<Output = Result<Vec<T>>>>(
         &self,
         mut input: Receiver<T>,
         is_urgent: impl Fn(&[T]) -> bool,

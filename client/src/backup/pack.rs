@@ -24,7 +24,7 @@ const START_FRACTION: usize = 8;
 const PADDING_BYTES: usize = 4 << 10;
 
 /// A full pack with its upload slot.
-pub struct FullPack {
+pub(crate) struct FullPack {
     /// The pack's contents.
     pub pack: PackBuilder,
     /// Bounds the packs in flight. It is released when the shards are durable.
@@ -54,7 +54,7 @@ impl OpenPack {
 }
 
 /// The packing stage.
-pub struct Fill<'a> {
+pub(crate) struct Fill<'a> {
     /// Size at which a pack is closed, in bytes.
     pub target: usize,
     /// Decides which of the open packs a chunk goes to.
@@ -69,7 +69,7 @@ pub struct Fill<'a> {
 
 impl Fill<'_> {
     /// Runs until sealing ends, then forwards the partly filled packs.
-    pub async fn run(self, mut sealed: Receiver<Vec<SealedChunk>>) -> Result<()> {
+    pub(crate) async fn run(self, mut sealed: Receiver<Vec<SealedChunk>>) -> Result<()> {
         let [mut one, mut other] = [(); 2].map(|()| OpenPack {
             pack: PackBuilder::with_buffer(PackKind::Data, self.target, self.new_buffer()),
             chunks: 0,

@@ -28,7 +28,7 @@ pub struct ParentSnapshot {
 
 impl ParentSnapshot {
     /// The full snapshot at the start of the chain: this one, if it is full.
-    pub fn full(&self) -> Option<SnapshotId> {
+    pub(crate) fn full(&self) -> Option<SnapshotId> {
         if self.info.kind == SnapshotKind::Full { Some(self.id) } else { self.info.base }
     }
 }
@@ -49,7 +49,7 @@ pub struct ParentChoice {
 /// same group; a differential backup takes the newest full one. A snapshot whose description cannot
 /// be decrypted is skipped. A put-only key cannot list snapshots, so it uses the last backup in its
 /// tree cache.
-pub async fn choose(ctx: &Context, options: &Options, group: [u8; 16]) -> Result<ParentChoice> {
+pub(crate) async fn choose(ctx: &Context, options: &Options, group: [u8; 16]) -> Result<ParentChoice> {
     Ok(choose_as_of(ctx, options, group, u64::MAX).await?.0)
 }
 
@@ -166,7 +166,7 @@ impl Default for Trust {
 
 /// Whether a file is unchanged since the parent snapshot: size, timestamps and inode match, and the
 /// timestamps are not racy.
-pub fn is_same(now: &Fingerprint, was: &Entry, scan_ms: (u64, u64), trust: Trust) -> bool {
+pub(crate) fn is_same(now: &Fingerprint, was: &Entry, scan_ms: (u64, u64), trust: Trust) -> bool {
     let Node::File { size, .. } = was.node else { return false };
     let (scan_start_ms, scan_end_ms) = scan_ms;
     let known = Fingerprint::of(size, &was.meta);

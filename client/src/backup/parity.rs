@@ -34,7 +34,7 @@ impl ParityBuffers {
     }
 
     /// Takes a buffer back, unless a shard in it is still in use.
-    pub fn give(&self, buffer: Bytes, _permit: SemaphorePermit<'_>) {
+    pub(crate) fn give(&self, buffer: Bytes, _permit: SemaphorePermit<'_>) {
         buffer.try_into_mut().into_iter().for_each(|buffer| self.free.give(buffer));
     }
 }

@@ -65,7 +65,7 @@ impl<T: Send + 'static> Prefetch<T> {
 
 /// An entry of the prefetch queue, in tree order.
 #[expect(clippy::large_enum_variant, reason = "the queue is bounded")]
-pub enum Queued {
+pub(crate) enum Queued {
     /// A step that needs no reading.
     Step(Step),
     /// A file that is being opened.
@@ -76,7 +76,7 @@ pub enum Queued {
 
 /// Opens files, and hashes those that are a single chunk.
 #[derive(Clone)]
-pub struct Opener {
+pub(crate) struct Opener {
     /// The file tree being backed up.
     pub source: Arc<dyn Source>,
     /// Thread pool for hashing.
@@ -152,7 +152,7 @@ struct Batch {
 
 /// The prefetch queue. Its files are open or being opened, except those of an incomplete batch; see
 /// [`Self::flush`].
-pub struct PrefetchQueue {
+pub(crate) struct PrefetchQueue {
     opener: Opener,
     chunker: Option<Chunker>,
     /// Each entry with the number of bytes it may hold.
@@ -166,7 +166,7 @@ pub struct PrefetchQueue {
 
 impl PrefetchQueue {
     /// Creates an empty queue.
-    pub fn new(opener: Opener) -> Self {
+    pub(crate) fn new(opener: Opener) -> Self {
         let budget = Budget::of(&*opener.compute);
         let steps_max = budget.jobs() * STEPS_PER_JOB;
         let bytes_max = budget.plaintext_bytes() as u64;
@@ -180,27 +180,27 @@ impl PrefetchQueue {
     }
 
     /// Whether the queue is empty.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
     /// Whether the queue is at most half full. Refilling only then lets batches fill up.
-    pub fn is_low(&self) -> bool {
+    pub(crate) fn is_low(&self) -> bool {
         self.waiting.len() <= self.steps_max / 2 && self.bytes <= self.bytes_max / 2
     }
 
     /// Whether the queue can take another step.
-    pub fn has_capacity(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         self.waiting.len() < self.steps_max && self.bytes < self.bytes_max
     }
 
     /// Queues an entry that does not count against the byte limit.
-    pub fn push(&mut self, waiting: Queued) {
+    pub(crate) fn push(&mut self, waiting: Queued) {
         self.waiting.push_back((0, waiting, None));
     }
 
     /// Queues a file and starts opening it, alone or in a batch.
-    pub fn push_file(&mut self, path: Vec<u8>, file: Box<Reread>) {
+    pub(crate) fn push_file(&mut self, path: Vec<u8>, file: Box<Reread>) {
         let size = file.stat.fingerprint().map_or(0, |seen| seen.size);
         let whole = |chunker: &Chunker| {
             self.opener.min as u64..(WHOLE_CHUNKS * chunker.max_bytes()).min(self.bytes_max / 2)
@@ -215,11 +215,6 @@ impl PrefetchQueue {
         };
         self.bytes += weight;
         self.waiting.push_back((weight, Queued::File(path, file, first), cuts));
-    }
-
-    /// Takes the next entry. Call [`Self::flush`] before waiting for a file.
-    pub fn pop(&mut self) -> Option<Queued> {
-        Some(self.pop_with_cuts()?.0)
     }
 
     pub(super) fn pop_with_cuts(&mut self) -> Option<(Queued, Option<Cuts>)> {
@@ -242,7 +237,7 @@ impl PrefetchQueue {
     }
 
     /// Starts opening the current batch, even if it is incomplete.
-    pub fn flush(&mut self) {
+    pub(crate) fn flush(&mut self) {
         let Some(Batch { files, task, .. }) = self.batch.take() else { return };
         let opener = self.opener.clone();
         let running = task::Owned::spawn(async move {

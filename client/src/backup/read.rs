@@ -88,7 +88,7 @@ pub enum Piece {
 }
 
 /// The read stage.
-pub struct Read<'a> {
+pub(crate) struct Read<'a> {
     /// Opens and hashes files.
     pub opener: Opener,
     /// A chunker in its initial state, cloned for each large file.
@@ -107,11 +107,6 @@ pub struct Read<'a> {
 }
 
 impl Read<'_> {
-    /// Runs until the scan ends.
-    pub async fn run(self, steps: Receiver<Step>) -> Result<()> {
-        self.run_announcing(steps, None).await
-    }
-
     /// Like [`Self::run`], before a patch stage.
     pub(super) async fn run_announcing(
         mut self,
@@ -403,7 +398,7 @@ impl Read<'_> {
 }
 
 /// Classifies a finished file against the parent snapshot's entry of the same name.
-pub fn change(was: Option<&Entry>, now: &Entry) -> Change {
+pub(crate) fn change(was: Option<&Entry>, now: &Entry) -> Change {
     match was {
         None => Change::New,
         Some(was) if was.node.unbundled() == now.node.unbundled() => Change::Unmodified,

@@ -46,7 +46,7 @@ impl<'a> Replay<'a> {
         Ok(Replay { run, lease })
     }
 
-    pub async fn close(self) {
+    pub(crate) async fn close(self) {
         self.lease.close().await;
     }
 
@@ -80,7 +80,12 @@ impl<'a> Replay<'a> {
     }
 
     /// Records the draft's snapshot, and confirms that it can be restored.
-    pub async fn commit(&self, draft: &Draft, record: SnapshotRecord, revision: Revision) -> Result<()> {
+    pub(crate) async fn commit(
+        &self,
+        draft: &Draft,
+        record: SnapshotRecord,
+        revision: Revision,
+    ) -> Result<()> {
         let id = record.id;
         self.run.commit(record, &draft.tracker, None, Some(revision)).await?;
         confirm::restorable(&self.run, id, &[]).await.map(drop)

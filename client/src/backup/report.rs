@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 pub(crate) const LEFT_OUT_BYTES_MAX: usize = 64 << 10;
 
 /// Shared by the stages. No lock is held across an await or while an event is delivered.
-pub struct Report {
+pub(crate) struct Report {
     progress: Arc<dyn Progress>,
     /// The requested paths.
     requested: BTreeSet<Vec<u8>>,
@@ -160,7 +160,7 @@ impl Report {
         change(&mut self.lock().stats);
     }
     /// Forwards a progress event.
-    pub fn event(&self, event: Event<'_>) {
+    pub(crate) fn event(&self, event: Event<'_>) {
         self.progress.event(event);
     }
     /// Records an unreadable path. The backup continues without it.
@@ -192,15 +192,15 @@ impl Report {
         self.progress.event(Event::Problem { path, why });
     }
     /// Records that the job has a snapshot for which this backup cannot account.
-    pub fn unaudited(&self) {
+    pub(crate) fn unaudited(&self) {
         self.incomplete.iter().for_each(|paths| paths.found().is_unaudited = true);
     }
     /// Takes the requested paths below which an entry vanished during the backup.
-    pub fn take_shrunk_paths(&self) -> BTreeSet<Vec<u8>> {
+    pub(crate) fn take_shrunk_paths(&self) -> BTreeSet<Vec<u8>> {
         std::mem::take(&mut self.lock().shrunk)
     }
     /// Records a file that was added to the tree.
-    pub fn file_done(&self, path: &[u8], bytes: u64, change: Change) {
+    pub(crate) fn file_done(&self, path: &[u8], bytes: u64, change: Change) {
         self.count(|stats| {
             stats.total_files += 1;
             stats.total_bytes += bytes;
@@ -217,7 +217,7 @@ impl Report {
         self.progress.event(Event::FileDone { path, bytes, change });
     }
     /// Records an entry that the scan found.
-    pub fn found(&self, stat: &Stat) {
+    pub(crate) fn found(&self, stat: &Stat) {
         match stat.fingerprint() {
             Some(file) => self.progress.event(Event::Found { bytes: file.size }),
             None => self.count(|stats| stats.others += 1),
@@ -233,11 +233,11 @@ impl Report {
         self.progress.event(Event::Stored { bytes, sent, degraded });
     }
     /// Bytes of the packs that are durable and committed.
-    pub fn stored_bytes(&self) -> u64 {
+    pub(crate) fn stored_bytes(&self) -> u64 {
         self.lock().stats.bytes_packed
     }
     /// Returns the final statistics, the unreadable paths and the number of degraded packs.
-    pub fn close(&self) -> (SnapshotStats, Vec<UnreadablePath>, u64) {
+    pub(crate) fn close(&self) -> (SnapshotStats, Vec<UnreadablePath>, u64) {
         let mut inner = self.lock();
         (inner.stats, std::mem::take(&mut inner.unreadable), inner.degraded_packs)
     }

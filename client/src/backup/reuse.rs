@@ -56,7 +56,7 @@ enum Held {
 
 impl Reuse<'_> {
     /// Runs until the scan ends.
-    pub async fn run(self, groups: Receiver<Vec<Item>>) -> Result<()> {
+    pub(crate) async fn run(self, groups: Receiver<Vec<Item>>) -> Result<()> {
         let (proven_in, proven) = mpsc::channel(1);
         let prove = async {
             let proven_in = proven_in;

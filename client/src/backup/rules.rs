@@ -103,7 +103,7 @@ impl Rules {
     }
 
     /// The name of a directory's marker file, if it has one.
-    pub async fn marker(&self, source: &dyn Source, dir: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) async fn marker(&self, source: &dyn Source, dir: &[u8]) -> Option<Vec<u8>> {
         self.find_marker(source, dir).await.ok().flatten()
     }
 

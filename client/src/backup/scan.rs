@@ -32,7 +32,7 @@ pub struct Reread {
 
 /// The output of the scan, in tree order.
 #[derive(Debug)]
-pub enum Step {
+pub(crate) enum Step {
     /// A directory begins.
     Enter {
         /// The directory's name, empty for the root.
@@ -340,7 +340,7 @@ fn has_indirect_list(entry: &Entry) -> bool {
 }
 
 /// The entry of an unchanged file: its current name and attributes with the parent's contents.
-pub fn kept_entry(now: &Reread, was: Entry) -> Entry {
+fn kept_entry(now: &Reread, was: Entry) -> Entry {
     Entry { name: now.name.clone(), node: was.node, meta: now.stat.meta.clone(), inconsistent: false }
 }
 

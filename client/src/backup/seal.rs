@@ -22,7 +22,7 @@ const JOB_BYTES: usize = 512 << 10;
 const JOB_CHUNKS: usize = 256;
 
 /// A chunk ready for a pack.
-pub struct SealedChunk {
+pub(crate) struct SealedChunk {
     /// The chunk's id.
     pub id: ChunkId,
     /// Which kind of pack it goes to.
@@ -32,7 +32,7 @@ pub struct SealedChunk {
 }
 
 /// The seal stage.
-pub struct Seal<'a> {
+pub(crate) struct Seal<'a> {
     /// Thread pool and randomness.
     pub host: &'a Host,
     /// The encryption keys.
@@ -49,7 +49,7 @@ type Running = Pin<Box<dyn Future<Output = Vec<SealedChunk>> + Send>>;
 
 impl Seal<'_> {
     /// Runs until deduplication ends.
-    pub async fn run(self, mut chunks: Receiver<BudgetedChunk>) -> Result<()> {
+    pub(crate) async fn run(self, mut chunks: Receiver<BudgetedChunk>) -> Result<()> {
         let jobs_max = Budget::of(&*self.host.compute).jobs() + 1;
         let sealers = Arc::new(Pool::default());
         let mut running: FuturesOrdered<Running> = FuturesOrdered::new();

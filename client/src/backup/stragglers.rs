@@ -50,7 +50,7 @@ impl<'a> Stragglers<'a> {
     }
 
     /// The nodes that this stripe waits for.
-    pub fn late(&self, stripe: StripeId) -> Vec<Late> {
+    pub(crate) fn late(&self, stripe: StripeId) -> Vec<Late> {
         let puts = self.puts();
         let late = |((node, _), (began, len)): (&(NodeId, ShardId), &(Instant, u64))| {
             let others = || puts.recent.iter().filter(|(other, ..)| other != node);
@@ -64,7 +64,7 @@ impl<'a> Stragglers<'a> {
     }
 
     /// The nodes that have taken a shard, and have no other to take.
-    pub fn idle(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn idle(&self) -> BTreeSet<NodeId> {
         let puts = self.puts();
         let busy = BTreeSet::from_iter(puts.running.keys().map(|(node, _)| *node));
         puts.working.difference(&busy).copied().collect()

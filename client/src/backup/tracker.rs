@@ -55,16 +55,16 @@ impl ChunkTracker {
         self.0.lock().expect("lock poisoned")
     }
     /// Whether a chunk needs no lookup or upload, because it is present or already in flight.
-    pub fn is_covered(&self, id: &ChunkId) -> bool {
+    pub(crate) fn is_covered(&self, id: &ChunkId) -> bool {
         let inner = self.lock();
         inner.known.contains(id) || inner.pending.contains(id) || inner.known_before.contains(id)
     }
     /// Claims a chunk for lookup and, if it is new, upload. Returns false if it is already covered.
-    pub fn claim(&self, id: ChunkId) -> bool {
+    pub(crate) fn claim(&self, id: ChunkId) -> bool {
         !self.is_covered(&id) && self.lock().pending.insert(id)
     }
     /// Records that the catalogue has the chunk, and adds its ordinal to the live set.
-    pub fn present(&self, id: ChunkId, ordinal: Ordinal) {
+    pub(crate) fn present(&self, id: ChunkId, ordinal: Ordinal) {
         let mut inner = self.lock();
         inner.pending.remove(&id);
         inner.live.insert(ordinal);
@@ -74,21 +74,21 @@ impl ChunkTracker {
         inner.known.insert(id);
     }
     /// The number of claimed chunks that are not yet known to be present.
-    pub fn pending(&self) -> usize {
+    pub(crate) fn pending(&self) -> usize {
         self.lock().pending.len()
     }
     /// A copy of the live set so far, for a checkpoint.
-    pub fn live_so_far(&self) -> LiveSet {
+    pub(crate) fn live_so_far(&self) -> LiveSet {
         self.lock().live.clone()
     }
     /// Takes the final live set. Call it once nothing is pending.
-    pub fn take_live(&self) -> LiveSet {
+    pub(crate) fn take_live(&self) -> LiveSet {
         std::mem::take(&mut self.lock().live)
     }
 }
 
 /// Looks up chunks in the catalogue and records the present ones in the tracker.
-pub async fn lookup(
+pub(crate) async fn lookup(
     catalogue: &dyn CatalogueApi,
     session: SessionId,
     repo: RepoId,

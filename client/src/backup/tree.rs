@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{Receiver, Sender};
 
 /// The tree stage.
-pub struct Tree<'a> {
+pub(crate) struct Tree<'a> {
     /// Keys that derive the ids of tree chunks.
     pub keys: RepoKeys,
     /// The memory budget for tree chunks in flight. It is separate, so that only later stages hold

@@ -121,7 +121,7 @@ impl TreeCache {
     }
 
     /// The last backup's snapshot, to use as the parent.
-    pub fn base(&self) -> Option<ParentSnapshot> {
+    pub(crate) fn base(&self) -> Option<ParentSnapshot> {
         self.last.as_ref().map(|(base, _)| base.clone())
     }
 
@@ -151,7 +151,7 @@ impl TreeCache {
 
     /// Starts writing a new cache, if there is a cache directory. It replaces the old one when it
     /// is finished.
-    pub async fn begin(self: &Arc<Self>) -> io::Result<Option<TreeCacheWriter>> {
+    pub(crate) async fn begin(self: &Arc<Self>) -> io::Result<Option<TreeCacheWriter>> {
         let Some((dir, path)) = &self.location else { return Ok(None) };
         let mut file = dir.begin_file(path, 0).await?;
         file.write(vec![(0, Bytes::from_static(&HEAD))]).await?;
@@ -266,7 +266,7 @@ pub struct TreeCacheWriter {
 
 impl TreeCacheWriter {
     /// Adds a tree chunk of the new snapshot.
-    pub async fn add(&mut self, chunk: &NewChunk) {
+    pub(crate) async fn add(&mut self, chunk: &NewChunk) {
         if self.failed.is_some() || self.places.contains_key(&chunk.id) {
             return;
         }
@@ -332,7 +332,7 @@ impl TreeCacheWriter {
     }
 
     /// Returns a reader for the trees written so far. Drop it before [`Self::finish`].
-    pub async fn trees(&mut self) -> Option<Arc<dyn ChunkSource>> {
+    pub(crate) async fn trees(&mut self) -> Option<Arc<dyn ChunkSource>> {
         self.write_waiting().await;
         let host = self.host.clone();
         let keys = self.keys.clone();
@@ -344,10 +344,6 @@ impl TreeCacheWriter {
     }
 
     /// Writes the index and replaces the old cache.
-    pub async fn finish(self, snapshot: &SnapshotId, info: &SnapshotInfo) -> Result<()> {
-        self.finish_with(snapshot, info, &Scope::default()).await
-    }
-
     pub(super) async fn finish_with(
         mut self,
         snapshot: &SnapshotId,

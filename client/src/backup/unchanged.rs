@@ -23,7 +23,7 @@ const LISTS_IN_FLIGHT: usize = 8;
 
 /// The stage that confirms unchanged files. It turns each [`Step::Same`] into [`Step::Kept`] if all
 /// its chunks still exist, and into [`Step::Read`] otherwise. Other steps pass through in order.
-pub struct KeepUnchanged<'a> {
+pub(crate) struct KeepUnchanged<'a> {
     /// The catalogue that answers lookups.
     pub catalogue: &'a dyn CatalogueApi,
     /// The session that protects chunks found present from garbage collection.
@@ -38,7 +38,7 @@ pub struct KeepUnchanged<'a> {
 
 impl KeepUnchanged<'_> {
     /// Runs until the scan ends.
-    pub async fn run(&self, steps: Receiver<Step>, out: Sender<Step>) -> Result<()> {
+    pub(crate) async fn run(&self, steps: Receiver<Step>, out: Sender<Step>) -> Result<()> {
         BATCHING.run(steps, |_| false, |batch| self.confirm(batch), &out).await
     }
 

@@ -67,7 +67,7 @@ struct Shared<'a> {
 
 /// A pack whose shards are durable but not yet committed to the catalogue.
 #[derive(Debug)]
-pub struct Uploaded {
+pub(crate) struct Uploaded {
     /// The record to commit.
     pub pack: PackCommit,
     /// Bytes of shards sent.
@@ -77,7 +77,7 @@ pub struct Uploaded {
 }
 
 /// The upload stage.
-pub struct Upload<'a> {
+pub(crate) struct Upload<'a> {
     /// The backup's dependencies.
     pub ctx: &'a Context,
     /// The topology at the start of the backup.
@@ -92,7 +92,7 @@ pub struct Upload<'a> {
 
 impl Upload<'_> {
     /// Runs until the last pack is uploaded. The packs' slots bound the concurrency.
-    pub async fn run(self, mut packs: Receiver<FullPack>) -> Result<()> {
+    pub(crate) async fn run(self, mut packs: Receiver<FullPack>) -> Result<()> {
         self.ctx.health.reset_backoffs();
         let mut nodes = Arc::new(self.first_view()?);
         let mut refresh = pin!(self.refresh_topology(nodes.clone()));

@@ -21,7 +21,7 @@ impl<'a> PackProgress<'a> {
     }
 
     /// Runs the `upload` of these shards.
-    pub async fn follow<T>(&mut self, shards: &[ShardPut], upload: impl Future<Output = T>) -> T {
+    pub(crate) async fn follow<T>(&mut self, shards: &[ShardPut], upload: impl Future<Output = T>) -> T {
         let tracker = Tracker::new(true);
         let total = shards.iter().map(|shard| shard.header.payload_len).sum();
         let mut upload = pin!(tracker.follow(upload));

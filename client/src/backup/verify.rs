@@ -15,7 +15,7 @@ use std::sync::Arc;
 pub(super) struct Verifier(Arc<Pool<Opener>>);
 
 impl Verifier {
-    pub async fn verify(&self, ctx: &Context, pack: &Pack) -> Result<()> {
+    pub(crate) async fn verify(&self, ctx: &Context, pack: &Pack) -> Result<()> {
         let jobs = Budget::of(&*ctx.host.compute).jobs();
         let pack = Arc::new(pack.clone());
         let job = |first: usize| {

@@ -83,7 +83,7 @@ impl Index {
     }
 
     /// A reader, which is fastest in ascending order.
-    pub fn reader(&self) -> Reader<'_> {
+    pub(crate) fn reader(&self) -> Reader<'_> {
         Reader { spool: &self.0, cursor: Cursor::new() }
     }
 }
@@ -139,12 +139,12 @@ pub(super) struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    pub fn get(&mut self, at: usize) -> io::Result<&Record> {
+    pub(crate) fn get(&mut self, at: usize) -> io::Result<&Record> {
         self.cursor.get(self.spool, at)
     }
 
     /// The object with this path, and its number.
-    pub fn find(&mut self, path: &str) -> io::Result<Option<(usize, Record)>> {
+    pub(crate) fn find(&mut self, path: &str) -> io::Result<Option<(usize, Record)>> {
         let order = order_of(path);
         let at = self.first_from(&order, 0..self.spool.len())?;
         let found = (at < self.spool.len()).then(|| self.get(at).cloned()).transpose()?;
@@ -152,7 +152,7 @@ impl Reader<'_> {
     }
 
     /// The numbers of the objects below a directory, among those in `within`.
-    pub fn below(&mut self, dir: &str, within: Range<usize>) -> io::Result<Range<usize>> {
+    pub(crate) fn below(&mut self, dir: &str, within: Range<usize>) -> io::Result<Range<usize>> {
         let start = self.first_from(&format!("{}\0", order_of(dir)), within.clone())?;
         Ok(start..self.first_from(&format!("{}\u{1}", order_of(dir)), start..within.end)?)
     }

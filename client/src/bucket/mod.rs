@@ -32,6 +32,6 @@ mod attributes;
 pub mod names;
 
 pub use farshore_bucket::environment::Environment;
-pub use source::BucketSource;
-pub use target::BucketTarget;
+pub(crate) use source::BucketSource;
+pub(crate) use target::BucketTarget;
 pub use url::ObjectUrl;

@@ -34,7 +34,7 @@ const RANGE_BYTES: u64 = 8 << 20;
 const RANGES_IN_FLIGHT: usize = 4;
 
 /// The objects below some URLs, as the files `/SCHEME/BUCKET/KEY`.
-pub struct BucketSource {
+pub(crate) struct BucketSource {
     roots: Vec<Root>,
     opens: Semaphore,
     /// What opening each object has revealed, until the backup takes it.
@@ -54,7 +54,7 @@ struct Root {
 
 impl BucketSource {
     /// Finds the credentials for each URL. The buckets are listed when the backup starts.
-    pub async fn connect(urls: &[ObjectUrl], env: &Environment) -> Result<Self> {
+    pub(crate) async fn connect(urls: &[ObjectUrl], env: &Environment) -> Result<Self> {
         let mut roots = Vec::new();
         for url in urls {
             let is_rival =
@@ -79,7 +79,7 @@ impl BucketSource {
 
     /// What the objects that were read have and a snapshot cannot keep, such as `tags`, with the
     /// number of those objects.
-    pub fn unsaved(&self) -> BTreeMap<String, u64> {
+    pub(crate) fn unsaved(&self) -> BTreeMap<String, u64> {
         self.unsaved.lock().expect("lock poisoned").clone()
     }
 

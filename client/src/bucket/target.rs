@@ -34,7 +34,7 @@ const KEY_BYTES_MAX: usize = 1_024;
 const OBJECTS_IN_FLIGHT: usize = 16;
 
 /// A bucket or prefix to restore into.
-pub struct BucketTarget {
+pub(crate) struct BucketTarget {
     url: ObjectUrl,
     bucket: Bucket,
     unfinished: Unfinished,
@@ -42,14 +42,14 @@ pub struct BucketTarget {
 
 impl BucketTarget {
     /// Finds the credentials. Sends no request to the bucket.
-    pub async fn connect(url: &ObjectUrl, env: &Environment) -> Result<Self> {
+    pub(crate) async fn connect(url: &ObjectUrl, env: &Environment) -> Result<Self> {
         let bucket = url.connect(env).await?;
         Ok(BucketTarget { url: url.clone(), bucket, unfinished: Unfinished::default() })
     }
 
     /// Aborts the multipart upload that a cancelled restore has left. Otherwise its parts are billed
     /// until that object is restored again.
-    pub async fn abort_upload(&self) {
+    pub(crate) async fn abort_upload(&self) {
         upload::abort(&self.unfinished).await;
     }
 
@@ -209,10 +209,10 @@ impl<'a> Run<'a> {
             loop {
                 match (walk.next().await?, entered.take()) {
                     (Step::Broken(path, error), _) => self.problem(path.as_bytes(), &error.to_string()),
-                    (Step::Leave(_), Some(dir)) => {
+                    (Step::Leave, Some(dir)) => {
                         self.notice(&format!("{dir}: left out, since a bucket has no empty directories"))
                     }
-                    (Step::Leave(_), None) => {}
+                    (Step::Leave, None) => {}
                     (Step::Entry(path, Entry { node: Node::Dir { .. }, .. }), _)
                         if self.selector.may_contain(&path) =>
                     {

@@ -51,7 +51,7 @@ impl<'a> Uploader<'a> {
         Uploader { bucket, unfinished, budget, current: None, sending: JoinSet::new() }
     }
 
-    pub async fn begin(&mut self, path: RelPath, key: String, size: u64, headers: Headers) {
+    pub(crate) async fn begin(&mut self, path: RelPath, key: String, size: u64, headers: Headers) {
         let mut result = Ok(());
         if size > PART_BYTES {
             let mut unfinished = self.unfinished.lock().await;
@@ -82,7 +82,7 @@ impl<'a> Uploader<'a> {
     }
 
     /// Ends the object. Its outcome comes from [`Uploader::finished`] or [`Uploader::drain`].
-    pub async fn end(&mut self) {
+    pub(crate) async fn end(&mut self) {
         let Some(mut current) = self.current.take() else { return };
         if current.size > PART_BYTES {
             current.complete(self.unfinished, &self.budget).await;
@@ -100,12 +100,12 @@ impl<'a> Uploader<'a> {
     }
 
     /// The outcome of an object that has been sent meanwhile.
-    pub fn finished(&mut self) -> Option<Outcome> {
+    pub(crate) fn finished(&mut self) -> Option<Outcome> {
         self.sending.try_join_next().map(|joined| joined.expect("an upload does not panic"))
     }
 
     /// Waits for the next outcome. `None` once there are no more.
-    pub async fn drain(&mut self) -> Option<Outcome> {
+    pub(crate) async fn drain(&mut self) -> Option<Outcome> {
         self.sending.join_next().await.map(|joined| joined.expect("an upload does not panic"))
     }
 }

@@ -32,7 +32,7 @@ impl Rename {
     }
 
     /// Wraps a source that has the path to read.
-    pub fn apply(&self, inner: Arc<dyn Source>) -> Arc<dyn Source> {
+    pub(crate) fn apply(&self, inner: Arc<dyn Source>) -> Arc<dyn Source> {
         Arc::new(Renamed { inner, rename: self.clone(), dev: OnceLock::new() })
     }
 

@@ -52,7 +52,7 @@ impl Warnings {
         }
     }
 
-    pub fn texts(&self) -> Vec<String> {
+    pub(crate) fn texts(&self) -> Vec<String> {
         let list = |paths: &[RelPath]| {
             let all = Vec::from_iter(
                 paths.iter().map(|path| self.target.join(path.to_string()).display().to_string()),
@@ -76,7 +76,7 @@ impl Warnings {
     }
 
     /// The paths that were selected by name, and that no step has found.
-    pub fn absent(&self) -> Vec<String> {
+    pub(crate) fn absent(&self) -> Vec<String> {
         self.unmatched().into_iter().filter(|include| include.is_literal()).map(Pattern::to_string).collect()
     }
 

@@ -53,7 +53,7 @@ impl LocalChunks {
     }
 
     /// Reads a chunk and passes it to `verify`. Removes a chunk that fails.
-    pub fn get<T>(&self, id: &ChunkId, verify: impl FnOnce(&[u8]) -> Option<T>) -> Option<T> {
+    pub(crate) fn get<T>(&self, id: &ChunkId, verify: impl FnOnce(&[u8]) -> Option<T>) -> Option<T> {
         self.first_read.call_once(|| drop(os::open_dir(&self.dir).and_then(|dir| self.touch(&dir))));
         let path = self.path(id);
         let sealed = if_found(self.read(&path)).transpose()?;
@@ -66,7 +66,7 @@ impl LocalChunks {
     }
 
     /// Adds sealed chunks. After a failure it reports a notice and adds no more.
-    pub fn put(&self, chunks: &[(ChunkId, impl AsRef<[u8]>)]) {
+    pub(crate) fn put(&self, chunks: &[(ChunkId, impl AsRef<[u8]>)]) {
         let mut writable = self.writable.lock().expect("lock poisoned");
         if *writable && let Err(error) = self.write_all(chunks) {
             *writable = false;

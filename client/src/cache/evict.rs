@@ -9,13 +9,13 @@ use std::io;
 use std::path::Path;
 
 /// Space is counted in whole blocks of this size, because most chunks are small.
-pub const BLOCK_BYTES: u64 = 4_096;
+pub(crate) const BLOCK_BYTES: u64 = 4_096;
 /// Eviction reads every inode, so it makes room for more than the next write.
 const KEPT_PERCENT: u64 = 75;
 
 /// Removes long unused chunks, then the oldest ones until well below `max_bytes`. Returns the
 /// blocks that remain. Makes two passes, so that it need not hold all names in memory.
-pub fn evict(dir: &Path, max_bytes: u64, now_ms: u64) -> io::Result<u64> {
+pub(crate) fn evict(dir: &Path, max_bytes: u64, now_ms: u64) -> io::Result<u64> {
     let mut blocks_by_use = BTreeMap::<u64, u64>::new();
     for_each_chunk(dir, |_, used, blocks| {
         *blocks_by_use.entry(used).or_default() += blocks;

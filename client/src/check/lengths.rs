@@ -24,7 +24,7 @@ impl Default for Lengths {
 
 impl Lengths {
     /// Adds the chunks of a pack, which are sorted by offset.
-    pub fn insert(&mut self, pack: PackNo, chunks: Vec<Chunk>) -> io::Result<()> {
+    pub(crate) fn insert(&mut self, pack: PackNo, chunks: Vec<Chunk>) -> io::Result<()> {
         let start = self.chunks.len();
         chunks.into_iter().try_for_each(|chunk| self.chunks.push(chunk))?;
         self.packs.insert(pack, start..self.chunks.len());
@@ -32,7 +32,7 @@ impl Lengths {
     }
 
     /// `None` if no chunk was read there.
-    pub fn get(&self, pack: PackNo, offset: u32) -> io::Result<Option<u32>> {
+    pub(crate) fn get(&self, pack: PackNo, offset: u32) -> io::Result<Option<u32>> {
         let mut left = self.packs.get(&pack).cloned().unwrap_or_default();
         let mut cursor = Cursor::new();
         while !left.is_empty() {

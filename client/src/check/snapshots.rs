@@ -133,7 +133,7 @@ impl<'a> SnapshotWalk<'a> {
         while let Some(step) = walk.next().await {
             let (path, entry) = match step {
                 Step::Entry(path, entry) => (path, entry),
-                Step::Leave(_) => continue,
+                Step::Leave => continue,
                 Step::Broken(path, error) => {
                     self.record_or_abort(error, &path).await?;
                     continue;

@@ -101,7 +101,7 @@ impl Client {
         Self::connect_as(host, profile, Freshness::Confirmed).await
     }
 
-    pub async fn connect_as(host: Host, profile: Profile, freshness: Freshness) -> Result<Client> {
+    async fn connect_as(host: Host, profile: Profile, freshness: Freshness) -> Result<Client> {
         Self::connect_with_part_sizes(host, profile, freshness, PartSizes::default()).await
     }
 
@@ -112,15 +112,6 @@ impl Client {
         part_sizes: PartSizes,
     ) -> Result<Client> {
         ConnectOptions { profile, host: Some(host), freshness, part_sizes }.connect().await
-    }
-
-    pub async fn connect_and_find(
-        host: Host,
-        profile: Profile,
-        freshness: Freshness,
-        name: &str,
-    ) -> Result<(Client, SealedRepository)> {
-        ConnectOptions::new(profile).host(host).freshness(freshness).find(name).await
     }
 
     /// The addresses of the nodes, as last learnt from the cluster. A program that saves them, and adds

@@ -195,7 +195,7 @@ impl Client {
 
     /// Like [`Client::avoiding`], for individual nodes.
     #[must_use]
-    pub fn avoiding_nodes(&self, avoided: BTreeSet<NodeId>) -> Client {
+    fn avoiding_nodes(&self, avoided: BTreeSet<NodeId>) -> Client {
         let costs = Arc::new(self.0.costs.avoiding(avoided.clone()));
         let shards = Arc::new(Avoid { inner: self.0.shards.clone(), nodes: avoided });
         Client(Arc::new(Parts { costs, shards, ..self.0.as_ref().clone() }))
@@ -341,16 +341,8 @@ impl Client {
         tokio::try_join!(biased; api.get_repository(name), crate::backup::timed_topology(api, &self.0.health))
     }
 
-    /// The date of a repository's newest complete snapshot, in Unix milliseconds. It needs no key.
-    pub async fn last_commit_ms(&self, repo: RepoId) -> Result<Option<u64>> {
-        let listed = crate::list::records(self.0.api.as_ref(), repo, false).await?;
-        let dates = self.0.api.dates(repo).await?;
-        let complete = listed.iter().filter(|(record, _)| !record.label.partial);
-        Ok(complete.map(|(record, _)| dates.of(record.id, record.committed_ms)).max())
-    }
-
     /// Unlocks a repository with a passphrase.
-    pub async fn unlock_repository(&self, sealed: SealedRepository, passphrase: &str) -> Result<Repository> {
+    async fn unlock_repository(&self, sealed: SealedRepository, passphrase: &str) -> Result<Repository> {
         self.unlock_with(sealed, Secret::passphrase(passphrase)).await
     }
 

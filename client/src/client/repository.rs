@@ -7,7 +7,7 @@ use crate::cache::IndexStore;
 use crate::crypto::{RepoKeys, Unlocked};
 use crate::dump::{self, Dump};
 use crate::error::{Error, Result};
-use crate::fetch::{ChunkReader, ReadStats, TreeReader, Watch};
+use crate::fetch::{ChunkReader, TreeReader, Watch};
 use crate::files::{Source, Target};
 use crate::format::ChunkSource;
 use crate::format::RepoConfig;
@@ -92,7 +92,7 @@ impl Repository {
 
     /// Returns a handle that reads every tree chunk from the cluster, whatever was cached before.
     #[must_use]
-    pub fn uncached(&self) -> Repository {
+    pub(crate) fn uncached(&self) -> Repository {
         let trees = Arc::new(TreeReader::new(self.reader()));
         Repository(Arc::new(Opened { trees, ..self.0.as_ref().clone() }))
     }
@@ -167,7 +167,8 @@ impl Repository {
     }
     /// Returns read statistics since the repository was opened: bytes, bad shards and unreachable
     /// nodes.
-    pub fn read_stats(&self) -> ReadStats {
+    #[cfg(test)]
+    pub(crate) fn read_stats(&self) -> crate::fetch::ReadStats {
         self.0.watch.stats()
     }
 
@@ -245,7 +246,7 @@ impl Repository {
     }
 
     /// Finds what is missing or torn in the part of a snapshot that `select` takes of the path `top`.
-    pub async fn gaps(&self, snapshot: &Snapshot, top: &[u8], select: &Select) -> Result<Gaps> {
+    pub(crate) async fn gaps(&self, snapshot: &Snapshot, top: &[u8], select: &Select) -> Result<Gaps> {
         let scope = match self.appended_fields(snapshot).await {
             Ok((_, scope)) => scope,
             Err(Error::SnapshotMissing(_)) => Scope::default(),
@@ -334,7 +335,7 @@ impl Repository {
     }
     /// Like [`Self::plan_forget`], but these [groups](Snapshot::group) form one series, as those of a job whose
     /// paths have changed. The last snapshot with a path that was dropped stays.
-    pub async fn plan_forget_series(
+    async fn plan_forget_series(
         &self,
         keep: &Keep,
         filter: &Filter,
@@ -606,7 +607,7 @@ impl Repository {
 
     /// Like [`Repository::restore`], into a bucket. After cancelling it, call
     /// [`BucketTarget::abort_upload`].
-    pub async fn restore_to_bucket(
+    pub(crate) async fn restore_to_bucket(
         &self,
         snapshot: &Snapshot,
         options: &restore::Options,
@@ -618,7 +619,7 @@ impl Repository {
     }
 
     /// Like [`Repository::verify`], for a bucket. It reads every object back.
-    pub async fn verify_bucket(
+    pub(crate) async fn verify_bucket(
         &self,
         snapshot: &Snapshot,
         options: &restore::Options,

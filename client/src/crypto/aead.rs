@@ -5,9 +5,9 @@ use crate::error::Error;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 
 /// Length of the random salt that precedes every sealed message.
-pub const SALT_BYTES: usize = 16;
+pub(crate) const SALT_BYTES: usize = 16;
 /// Sealing overhead: the leading salt and the trailing tag.
-pub const SEAL_BYTES: usize = SALT_BYTES + 16;
+pub(crate) const SEAL_BYTES: usize = SALT_BYTES + 16;
 
 /// Why sealed bytes could not be opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

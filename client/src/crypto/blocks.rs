@@ -22,14 +22,14 @@ impl BlockKeys {
     ///
     /// With a fixed nonce that is a universal hash: two blocks collide by chance alone, even if an attacker chose them.
     /// But its values would reveal its key, so they must be stored only inside [`Self::seal`].
-    pub fn hash<const N: usize>(&self, block: &[u8; N]) -> [u8; 8] {
+    pub(crate) fn hash<const N: usize>(&self, block: &[u8; N]) -> [u8; 8] {
         let nonce = Nonce::assume_unique_for_key([0; 12]);
         let tag = self.hash.seal_in_place_separate_tag(nonce, Aad::empty(), &mut block.clone());
         *tag.expect("a block is short").as_ref().first_chunk().expect("a tag has 16 bytes")
     }
 
     /// The salt is a keyed hash of the plaintext, so this needs no randomness.
-    pub fn seal(&self, purpose: &[u8], plain: &[u8]) -> Vec<u8> {
+    pub(crate) fn seal(&self, purpose: &[u8], plain: &[u8]) -> Vec<u8> {
         let hash = message_key(&self.seal, &[b"salt", purpose, plain]);
         let salt = *hash.first_chunk::<SALT_BYTES>().expect("a hash is longer");
         let mut sealed = [&salt[..], plain].concat();

@@ -7,14 +7,14 @@
 //! the tag.
 
 use super::aead::{BrokenSeal, message_key, open, seal};
-pub use super::aead::{SALT_BYTES, SEAL_BYTES};
+pub(crate) use super::aead::{SALT_BYTES, SEAL_BYTES};
 use super::keys::{EpochKeys, RepoKeys, kind_byte};
 use farshore_core::catalogue::PackKind;
 use farshore_core::host::{Entropy, random};
 use farshore_core::id::{ChunkId, sum_parts};
 
 /// Extra overhead with a put-only key: the run's public key, at the end.
-pub const RUN_BYTES: usize = 32;
+const RUN_BYTES: usize = 32;
 
 /// Marker in bytes 13 and 14 of the salt, for epochs after the first.
 const EPOCH_MARK: [u8; 2] = [0xe9, 0x0c];
@@ -126,7 +126,7 @@ pub fn seal_chunk(
 }
 
 /// Opens a sealed chunk into a reusable buffer and returns the plaintext.
-pub fn open_chunk<'a>(
+pub(crate) fn open_chunk<'a>(
     keys: &RepoKeys,
     id: &ChunkId,
     kind: PackKind,
@@ -157,7 +157,7 @@ pub fn open_blob(keys: &RepoKeys, what: &[u8], sealed: &[u8]) -> Result<Vec<u8>,
 }
 
 /// Like [`open_blob`], but rejects blobs sealed with a put-only key.
-pub fn open_owners_blob(keys: &RepoKeys, what: &[u8], sealed: &[u8]) -> Result<Vec<u8>, BrokenSeal> {
+pub(crate) fn open_owners_blob(keys: &RepoKeys, what: &[u8], sealed: &[u8]) -> Result<Vec<u8>, BrokenSeal> {
     let mut buffer = Vec::new();
     Ok(open_any(keys, sealed, &mut buffer, &blob_aad(keys, what), &blob_key)?.to_vec())
 }

@@ -13,11 +13,11 @@ impl Private {
         Private(blake3::derive_key(purpose, secret))
     }
     /// Returns the public key.
-    pub fn public(&self) -> [u8; 32] {
+    pub(crate) fn public(&self) -> [u8; 32] {
         x25519(self.0, X25519_BASEPOINT_BYTES)
     }
     /// Computes the shared key from the sender's public key `theirs`; see [`agree`].
-    pub fn agreed(&self, theirs: &[u8; 32], bound: &[u8; 32]) -> Option<[u8; 32]> {
+    pub(crate) fn agreed(&self, theirs: &[u8; 32], bound: &[u8; 32]) -> Option<[u8; 32]> {
         mix(x25519(self.0, *theirs), theirs, &self.public(), bound)
     }
 }

@@ -128,7 +128,7 @@ impl RepoKeys {
         self.epochs.read().unwrap_or_else(PoisonError::into_inner)
     }
     /// Returns the epoch used for sealing, counted from 0.
-    pub fn epoch(&self) -> u16 {
+    pub(crate) fn epoch(&self) -> u16 {
         self.run.as_ref().map_or_else(|| (self.epochs().len() - 1) as u16, |run| run.epoch)
     }
     /// Calls `use_keys` with an epoch's keys; `None` if the epoch is unknown.
@@ -161,7 +161,7 @@ impl RepoKeys {
     }
     /// Adds newer epochs and seals with the newest from now on. Fails if `epochs` conflicts with
     /// the known ones.
-    pub fn learn(&self, epochs: &Epochs) -> Result<(), BrokenSeal> {
+    pub(crate) fn learn(&self, epochs: &Epochs) -> Result<(), BrokenSeal> {
         let mut known = self.epochs.write().unwrap_or_else(PoisonError::into_inner);
         let all: Vec<Epoch> = epochs.secrets().iter().map(Epoch::of).collect();
         if known.iter().zip(&all).any(|(known, new)| known.keys.seal != new.keys.seal) {
@@ -173,7 +173,7 @@ impl RepoKeys {
         Ok(())
     }
     /// Returns the repository's id.
-    pub fn repo(&self) -> RepoId {
+    pub(crate) fn repo(&self) -> RepoId {
         self.repo
     }
     /// Computes a chunk id: a keyed hash of kind and plaintext. The key stops a node from testing a
@@ -196,7 +196,7 @@ impl RepoKeys {
         table
     }
     /// Returns the keyed hash that decides whether a tree node ends after the item `at`.
-    pub fn cut_hash(&self, level: u8, at: &[u8]) -> u64 {
+    pub(crate) fn cut_hash(&self, level: u8, at: &[u8]) -> u64 {
         let mut hasher = blake3::Hasher::new_keyed(&self.gear);
         hasher.update(b"cut").update(&[level]).update(at);
         let mut first = [0u8; 8];

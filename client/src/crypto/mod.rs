@@ -27,11 +27,13 @@ mod aead;
 
 pub use aead::BrokenSeal;
 pub(crate) use blocks::BlockKeys;
-pub use chunk::{SEAL_BYTES, open_blob, open_chunk, open_owners_blob, seal_blob, seal_chunk};
+pub(crate) use chunk::{SEAL_BYTES, open_chunk, open_owners_blob};
+pub use chunk::{open_blob, seal_blob, seal_chunk};
 pub use keys::{GearTable, MasterKey, RepoKeys};
 pub use put::PutKeys;
 pub use recovery::BadRecoveryKey;
-pub use ring::{Epochs, is_ring};
+pub use ring::Epochs;
+pub(crate) use ring::is_ring;
 pub use secret::{KdfParams, Secret, SlotKind};
 pub(crate) use slot::is_rewrappable;
 pub use slot::{

@@ -61,11 +61,11 @@ impl PutKeys {
         PutKeys { id: *id, gear: *gear, group: *group, epoch, public, settings }
     }
     /// Returns the epoch that these keys seal for, counted from 0.
-    pub fn epoch(&self) -> u16 {
+    pub(crate) fn epoch(&self) -> u16 {
         self.epoch
     }
     /// Returns the encoded repository configuration.
-    pub fn settings(&self) -> &[u8] {
+    pub(crate) fn settings(&self) -> &[u8] {
         &self.settings
     }
 

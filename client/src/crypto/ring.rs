@@ -15,7 +15,7 @@ const HEAD: [u8; 2] = [2, 0];
 /// Version byte inside the seal.
 const RING_VERSION: u8 = 1;
 /// Maximum epochs per repository: five years of monthly rotations.
-pub const EPOCHS_MAX: usize = 64;
+const EPOCHS_MAX: usize = 64;
 
 const _: () = assert!(HEAD.len() + SEAL_BYTES + 1 + 32 * EPOCHS_MAX <= KEY_SLOT_BYTES_MAX);
 
@@ -33,7 +33,7 @@ impl Epochs {
         &self.0
     }
     /// Number of the newest, from 0.
-    pub fn newest(&self) -> u16 {
+    pub(crate) fn newest(&self) -> u16 {
         (self.0.len() - 1) as u16
     }
     /// Returns a copy with one more epoch, or `None` at [`EPOCHS_MAX`].
@@ -64,7 +64,7 @@ impl Epochs {
 }
 
 /// Returns whether an entry of the key slot list is the key ring rather than a slot.
-pub fn is_ring(bytes: &[u8]) -> bool {
+pub(crate) fn is_ring(bytes: &[u8]) -> bool {
     bytes.starts_with(&HEAD)
 }
 

@@ -11,15 +11,15 @@ use std::fmt;
 use zeroize::Zeroize;
 
 /// Maximum argon2 memory of a slot, in KiB.
-pub const KDF_MEMORY_KIB_MAX: u32 = 1 << 20;
+pub(crate) const KDF_MEMORY_KIB_MAX: u32 = 1 << 20;
 /// Maximum argon2 passes of a slot.
-pub const KDF_PASSES_MAX: u32 = 16;
+pub(crate) const KDF_PASSES_MAX: u32 = 16;
 /// Maximum argon2 lanes of a slot.
-pub const KDF_LANES_MAX: u32 = 16;
+pub(crate) const KDF_LANES_MAX: u32 = 16;
 /// Maximum memory times passes, in KiB: a few seconds per slot at about 1 GiB/s.
-pub const KDF_WORK_KIB_MAX: u64 = 4 << 20;
+const KDF_WORK_KIB_MAX: u64 = 4 << 20;
 /// Length of a key file.
-pub const KEY_FILE_BYTES: usize = 32;
+const KEY_FILE_BYTES: usize = 32;
 
 /// Cost parameters of argon2id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -38,7 +38,7 @@ const NOTE_VERSION: u8 = 2;
 /// Version of a note without the vouch value.
 const NOTE_VERSION_1: u8 = 1;
 /// Maximum length of the user or host in a note, in bytes, so that both fit in a slot.
-pub const NOTE_NAME_BYTES_MAX: usize = 512;
+const NOTE_NAME_BYTES_MAX: usize = 512;
 /// Maximum key derivation work across all slots, as memory times passes in KiB. It stops a hostile
 /// cluster from stalling a client with 32 expensive slots.
 const KDF_WORK_ALL_KIB_MAX: u64 = 16 << 20;

@@ -126,7 +126,8 @@ impl Dump {
 
     /// Sets the window limits.
     #[must_use]
-    pub fn with_limits(self, limits: WindowLimits) -> Self {
+    #[cfg(test)]
+    fn with_limits(self, limits: WindowLimits) -> Self {
         Dump { limits, ..self }
     }
 

@@ -93,7 +93,7 @@ impl Window {
 }
 
 /// Turns a walk into windows.
-pub struct Planner<'a> {
+pub(crate) struct Planner<'a> {
     source: Arc<dyn ChunkSource>,
     walk: BoxStream<'a, Step>,
     base: RelPath,
@@ -112,7 +112,7 @@ struct Unfinished {
 
 impl<'a> Planner<'a> {
     /// Creates a planner for a whole walk. Archive paths start with `base`.
-    pub fn new(
+    pub(crate) fn new(
         source: Arc<dyn ChunkSource>,
         walk: BoxStream<'a, Step>,
         base: RelPath,
@@ -124,7 +124,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Plans the next window. Returns `None` at the end.
-    pub async fn next(&mut self) -> Result<Option<Window>> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Window>> {
         let mut window = Window::default();
         if let Some(file) = self.unfinished.take() {
             window.continues = file.path.clone();
@@ -133,7 +133,7 @@ impl<'a> Planner<'a> {
         while self.unfinished.is_none() && self.has_capacity(&window) {
             match self.walk.next().await {
                 Some(Step::Entry(path, entry)) => self.entry(path, entry, &mut window).await?,
-                Some(Step::Leave(_)) => {}
+                Some(Step::Leave) => {}
                 Some(Step::Broken(path, error)) => return Err(Error::at(&self.named(&path)?, error.into())),
                 None if window.pieces.is_empty() => return Ok(None),
                 None => break,

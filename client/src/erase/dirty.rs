@@ -23,7 +23,7 @@ pub(super) struct DirtyChunks {
 }
 
 impl DirtyChunks {
-    pub async fn find(repository: &Repository, snapshots: &[Snapshot]) -> Result<Self> {
+    pub(crate) async fn find(repository: &Repository, snapshots: &[Snapshot]) -> Result<Self> {
         let trees: Arc<dyn ChunkSource> = repository.trees();
         let mut bundles = BTreeMap::<ChunkId, Used>::new();
         let mut seen = BTreeSet::new();
@@ -40,7 +40,7 @@ impl DirtyChunks {
         Ok(DirtyChunks { bundles, sources, trees, clean: BTreeSet::new() })
     }
 
-    pub async fn is_used_by(&mut self, snapshot: &Snapshot) -> Result<bool> {
+    pub(crate) async fn is_used_by(&mut self, snapshot: &Snapshot) -> Result<bool> {
         let mut walk = Walk::new(self.trees.clone(), snapshot.info.root);
         let mut seen = BTreeSet::new();
         while !(self.bundles.is_empty() && self.sources.is_empty())
@@ -55,7 +55,7 @@ impl DirtyChunks {
         Ok(false)
     }
 
-    pub async fn is_in(&self, content: &Content) -> Result<bool> {
+    pub(crate) async fn is_in(&self, content: &Content) -> Result<bool> {
         if let Content::Slice(slice) = content {
             return Ok(self.bundles.contains_key(&slice.bundle.id));
         }
@@ -86,7 +86,7 @@ pub(super) async fn next_file(
             Step::Broken(path, why) => {
                 return Err(Error::at(&format!("{}:/{path}", snapshot.id.short()), why.into()));
             }
-            Step::Leave(_) => {}
+            Step::Leave => {}
         }
     }
     Ok(None)

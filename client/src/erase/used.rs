@@ -11,11 +11,11 @@ pub(super) struct Used {
 }
 
 impl Used {
-    pub fn add(&mut self, slice: &Slice) {
+    pub(crate) fn add(&mut self, slice: &Slice) {
         self.add_range(range_of(slice), slice.bundle.len);
     }
 
-    pub fn add_range(&mut self, Range { mut start, mut end }: Range<u32>, whole_len: u32) {
+    pub(crate) fn add_range(&mut self, Range { mut start, mut end }: Range<u32>, whole_len: u32) {
         let touched =
             self.ranges.partition_point(|r| r.end < start)..self.ranges.partition_point(|r| r.start <= end);
         for range in &self.ranges[touched.clone()] {
@@ -25,12 +25,12 @@ impl Used {
         self.whole_len = whole_len;
     }
 
-    pub fn is_partial(&self) -> bool {
+    pub(crate) fn is_partial(&self) -> bool {
         self.len() < self.whole_len
     }
 
     /// The chunk with zeros for its unused bytes, so that all offsets hold. `None` if it is too short.
-    pub fn blank(&self, chunk: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn blank(&self, chunk: &[u8]) -> Option<Vec<u8>> {
         let mut blanked = vec![0; chunk.len()];
         for range in self.ranges.iter().map(|range| range.start as usize..range.end as usize) {
             blanked.get_mut(range.clone())?.copy_from_slice(&chunk[range]);
@@ -43,13 +43,13 @@ impl Used {
     }
 
     /// The bundle without its unused bytes, or `None` if it is too short.
-    pub fn extract(&self, bundle: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn extract(&self, bundle: &[u8]) -> Option<Vec<u8>> {
         let parts = self.ranges.iter().map(|range| bundle.get(range.start as usize..range.end as usize));
         Some(parts.collect::<Option<Vec<_>>>()?.concat())
     }
 
     /// Where a slice begins in the result of [`Self::extract`].
-    pub fn offset_of(&self, slice: &Slice) -> Option<u32> {
+    pub(crate) fn offset_of(&self, slice: &Slice) -> Option<u32> {
         let Range { start, end } = range_of(slice);
         let at = self.ranges.iter().position(|range| range.start <= start && end <= range.end)?;
         Some(

@@ -22,11 +22,11 @@ pub(crate) struct Patches(BTreeMap<ChunkId, Patched>);
 
 impl Patches {
     /// Notes the chunk that a list has returned last.
-    pub fn note(&mut self, chunks: &ContentIter) {
+    pub(crate) fn note(&mut self, chunks: &ContentIter) {
         self.0.extend(chunks.patched().map(|patched| (patched.id, patched.clone())));
     }
 
-    pub fn append(&mut self, other: &mut Patches) {
+    pub(crate) fn append(&mut self, other: &mut Patches) {
         self.0.append(&mut other.0);
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A [`ShardIo`] that treats some nodes as unreachable.
-pub struct Avoid {
+pub(crate) struct Avoid {
     /// Handles the calls to all other nodes.
     pub inner: Arc<dyn ShardIo>,
     /// The nodes to avoid.

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Read costs by node, in millionths of the currency unit per GiB. By default all nodes cost the
 /// same.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Costs {
+pub(crate) struct Costs {
     of: BTreeMap<NodeId, u64>,
     /// The cost of nodes that joined later.
     others: u64,
@@ -20,7 +20,7 @@ pub struct Costs {
 
 impl Costs {
     /// Computes the costs for a reader in region `home`.
-    pub fn seen_from(home: &Region, nodes: &[NodeRecord], upkeep: &Upkeep) -> Self {
+    pub(crate) fn seen_from(home: &Region, nodes: &[NodeRecord], upkeep: &Upkeep) -> Self {
         let cost = |node: &NodeRecord| {
             if node.region == *home {
                 0
@@ -39,7 +39,7 @@ impl Costs {
 
     /// Returns a copy that avoids these nodes.
     #[must_use]
-    pub fn avoiding(&self, nodes: BTreeSet<NodeId>) -> Self {
+    pub(crate) fn avoiding(&self, nodes: BTreeSet<NodeId>) -> Self {
         Costs { avoided: nodes, ..self.clone() }
     }
 
@@ -49,12 +49,12 @@ impl Costs {
     }
 
     /// Whether a node must not be contacted.
-    pub fn avoids(&self, node: NodeId) -> bool {
+    pub(crate) fn avoids(&self, node: NodeId) -> bool {
         self.avoided.contains(&node)
     }
 
     /// The cost of reading one GiB from a node.
-    pub fn of(&self, node: NodeId) -> u64 {
+    pub(crate) fn of(&self, node: NodeId) -> u64 {
         self.of.get(&node).copied().unwrap_or(self.others)
     }
 }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Adds the bytes that a plan reads from each node to `sum`. `cost` gives a node's read cost, or
 /// `None` if it is unavailable. At equal cost, data shards are preferred, as in a real read.
 /// Returns the packs with fewer than k available shards.
-pub fn add(
+pub(crate) fn add(
     plan: &FetchPlan,
     cost: impl Fn(NodeId) -> Option<u64>,
     sum: &mut BTreeMap<NodeId, u64>,

@@ -16,7 +16,7 @@ const FAST_LOCATE: Duration = Duration::from_secs(1);
 
 impl ChunkReader {
     /// Locates chunks and plans the reads. Duplicate ids are read once.
-    pub async fn plan(&self, ids: &[ChunkId]) -> Result<FetchPlan> {
+    pub(crate) async fn plan(&self, ids: &[ChunkId]) -> Result<FetchPlan> {
         let mut seen = BTreeSet::new();
         let distinct: Vec<ChunkId> = ids.iter().copied().filter(|id| seen.insert(*id)).collect();
         let mut rest = distinct.as_slice();

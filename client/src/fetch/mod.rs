@@ -26,15 +26,15 @@ mod unreadable;
 pub mod watch;
 
 pub(crate) use assemble::{DataPlan, Patches};
-pub use avoid::Avoid;
-pub use cost::Costs;
+pub(crate) use avoid::Avoid;
+pub(crate) use cost::Costs;
 pub(crate) use fallback::LayoutSearch;
 pub use plan::{FetchPlan, PackFetch};
 pub use rate_limit::RateLimiter;
 pub use schedule::Reading;
 pub(crate) use schedule::Turn;
-pub use trees::TreeReader;
-pub use watch::{ReadStats, Watch};
+pub(crate) use trees::TreeReader;
+pub(crate) use watch::{ReadStats, Watch};
 
 use crate::api::CatalogueApi;
 use crate::crypto::RepoKeys;
@@ -110,7 +110,7 @@ impl ChunkReader {
 
     /// Makes the reader fetch newer keys when it finds a chunk that is sealed with them.
     #[must_use]
-    pub fn with_key_ring(self, ring: Arc<KeyRing>) -> Self {
+    pub(crate) fn with_key_ring(self, ring: Arc<KeyRing>) -> Self {
         ChunkReader { ring: Some(ring), ..self }
     }
 
@@ -124,29 +124,29 @@ impl ChunkReader {
 
     /// Makes the reader prefer the cheapest nodes.
     #[must_use]
-    pub fn with_costs(self, costs: Arc<Costs>) -> Self {
+    pub(crate) fn with_costs(self, costs: Arc<Costs>) -> Self {
         ChunkReader { costs, ..self }
     }
 
     /// Sets the download rate limiter.
     #[must_use]
-    pub fn with_rate_limiter(self, limiter: Option<Arc<RateLimiter>>) -> Self {
+    pub(crate) fn with_rate_limiter(self, limiter: Option<Arc<RateLimiter>>) -> Self {
         ChunkReader { limiter, ..self }
     }
 
     /// The repository's keys.
-    pub fn keys(&self) -> &RepoKeys {
+    pub(crate) fn keys(&self) -> &RepoKeys {
         &self.keys
     }
 
     /// The thread pool for CPU-bound work.
-    pub fn processors(&self) -> &dyn Compute {
+    pub(crate) fn processors(&self) -> &dyn Compute {
         self.host.compute.as_ref()
     }
 
     /// Adds the bytes that a plan would read from each node to `sum`. Returns the packs that are
     /// currently unreadable.
-    pub fn estimate(&self, plan: &FetchPlan, sum: &mut BTreeMap<NodeId, u64>) -> BTreeSet<PackNo> {
+    pub(crate) fn estimate(&self, plan: &FetchPlan, sum: &mut BTreeMap<NodeId, u64>) -> BTreeSet<PackNo> {
         let cost = |node: NodeId| {
             let gone = self.costs.avoids(node) || self.health.read_penalty(node) == ReadPenalty::Unreachable;
             (!gone).then(|| self.costs.of(node))
@@ -267,6 +267,6 @@ async fn fail(ids: Vec<ChunkId>, error: Error, out: &Sink) {
 }
 
 /// The error for a chunk that the catalogue does not know.
-pub fn unknown(id: &ChunkId) -> Error {
+pub(crate) fn unknown(id: &ChunkId) -> Error {
     Error::corrupt(format!("chunk {}", id.short()), "the catalogue does not know it")
 }

@@ -204,7 +204,7 @@ pub(super) mod tests {
         ChunkId(id)
     }
 
-    pub fn pack(no: u64) -> (PackNo, PackRecord) {
+    pub(crate) fn pack(no: u64) -> (PackNo, PackRecord) {
         let stripe = StripeRecord {
             id: StripeId([0; 16]),
             scheme: Scheme::new(2, 1, 1).unwrap(),

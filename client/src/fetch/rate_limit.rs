@@ -106,7 +106,7 @@ impl RateLimiter {
     /// Waits until the limiter is idle, then charges it for `bytes`.
     ///
     /// Cancel-safe: a caller that stops waiting is not charged.
-    pub async fn acquire(&self, bytes: u64) {
+    pub(crate) async fn acquire(&self, bytes: u64) {
         let arrived = Instant::now();
         while let Some(rate) = self.rate() {
             let from = {
@@ -135,7 +135,7 @@ impl RateLimiter {
 
 /// A [`ShardIo`] that rate-limits uploads. Downloads are limited earlier, in `ChunkReader`: a read
 /// delayed here would seem slow and trigger hedged reads.
-pub struct RateLimitedUploads {
+pub(crate) struct RateLimitedUploads {
     /// The underlying shard I/O.
     pub inner: Arc<dyn ShardIo>,
     /// The upload rate limiter.

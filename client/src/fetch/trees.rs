@@ -28,7 +28,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 /// The tree chunks of a repository. Cheap to clone; clones share their caches.
 #[derive(Clone)]
-pub struct TreeReader {
+pub(crate) struct TreeReader {
     reader: Arc<ChunkReader>,
     local: Option<Arc<LocalChunks>>,
     blocks: Arc<Mutex<Blocks>>,
@@ -38,7 +38,7 @@ pub struct TreeReader {
 
 impl TreeReader {
     /// Creates a reader without a local cache.
-    pub fn new(reader: Arc<ChunkReader>) -> Self {
+    pub(crate) fn new(reader: Arc<ChunkReader>) -> Self {
         let (blocks, ahead, local_ahead) = Default::default();
         TreeReader { reader, local: None, blocks, ahead, local_ahead }
     }

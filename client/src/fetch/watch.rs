@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 /// Statistics on the shard reads so far.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct ReadStats {
+pub(crate) struct ReadStats {
     /// Valid payload bytes received.
     pub bytes: u64,
     /// Missing or corrupt shards, with their nodes.
@@ -17,18 +17,19 @@ pub struct ReadStats {
 }
 
 /// A [`ShardIo`] that records statistics.
-pub struct Watch {
+pub(crate) struct Watch {
     inner: Arc<dyn ShardIo>,
     stats: Mutex<ReadStats>,
 }
 
 impl Watch {
     /// Wraps `inner`, starting from zero.
-    pub fn new(inner: Arc<dyn ShardIo>) -> Self {
+    pub(crate) fn new(inner: Arc<dyn ShardIo>) -> Self {
         Watch { inner, stats: Mutex::default() }
     }
     /// The statistics so far.
-    pub fn stats(&self) -> ReadStats {
+    #[cfg(test)]
+    pub(crate) fn stats(&self) -> ReadStats {
         self.lock().clone()
     }
     fn lock(&self) -> MutexGuard<'_, ReadStats> {

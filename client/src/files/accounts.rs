@@ -51,7 +51,7 @@ impl Accounts {
 
     /// Those of the innermost system that a directory lies in, which may be a mounted one. Only root's files
     /// count, or a user could decide who gets what root restores.
-    pub fn of_system_at(dir: &Path) -> Self {
+    pub(crate) fn of_system_at(dir: &Path) -> Self {
         let dir = dir.canonicalize().unwrap_or_else(|_| dir.into());
         let is_roots = |path: &Path| path.symlink_metadata().is_ok_and(|found| found.uid() == 0);
         let is_system = |top: &&Path| is_roots(&top.join("etc")) && is_roots(&top.join("etc/passwd"));
@@ -60,7 +60,7 @@ impl Accounts {
 
     /// The number that a saved account has here. `None` if it does not exist, and another has its old number.
     /// The name is empty if the snapshot has none.
-    pub fn translate(&self, account @ (kind, saved): AccountId, name: &str) -> Option<u32> {
+    pub(crate) fn translate(&self, account @ (kind, saved): AccountId, name: &str) -> Option<u32> {
         if name.is_empty() {
             return Some(saved);
         }

@@ -65,7 +65,7 @@ impl Meta {
     }
 
     /// The mode with which a regular file comes back. Earlier releases have saved streams as readable by all.
-    pub fn file_mode(&self) -> u32 {
+    pub(crate) fn file_mode(&self) -> u32 {
         let stream = Meta::of_stream(self.mtime.as_ms());
         let mode = stream.mode;
         if *self == (Meta { mode: 0o644, ..stream }) { mode } else { self.mode }

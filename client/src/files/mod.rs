@@ -41,7 +41,7 @@ pub use meta::{FileKind, FileTime, Fingerprint, Meta, Stat, Xattr};
 pub use real_source::RealSource;
 pub use real_target::{RealTarget, TargetOptions, WriteMode, XattrFilter};
 pub use source::{Listed, Listing, Opened, Source, SourceFile};
-pub use stream_source::StreamSource;
+pub(crate) use stream_source::StreamSource;
 #[cfg(unix)]
 pub(crate) use syscalls::as_path;
 pub use target::{BadEntryName, ExistingEntry, MetaOutcome, ReadAt, RelPath, Target, TargetFile, WholeFile};

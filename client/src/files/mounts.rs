@@ -40,29 +40,29 @@ pub(crate) struct MountEntry {
 
 impl MountEntry {
     /// Whether its contents belong to the running system, and end with it.
-    pub fn is_runtime(&self) -> bool {
+    pub(crate) fn is_runtime(&self) -> bool {
         KERNEL_TYPES.split(' ').any(|known| known == self.fs_type)
             || self.fs_type == "tmpfs" && ["/run", "/dev"].map(Path::new).contains(&&*self.point)
     }
 
-    pub fn is_transient(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         self.is_runtime()
             || TRANSIENT_TYPES.contains(&&*self.fs_type)
             || TRANSIENT_DIRS.iter().any(|dir| self.point.starts_with(dir))
     }
 
-    pub fn is_local(&self) -> bool {
+    pub(crate) fn is_local(&self) -> bool {
         self.source.starts_with("/dev") && self.source != Path::new("/dev/fuse")
             || ["tmpfs", "ramfs", "overlay", "zfs", "ecryptfs"].contains(&&*self.fs_type)
     }
 
     /// Whether a server or a process answers for it.
-    pub fn may_hang(&self) -> bool {
+    pub(crate) fn may_hang(&self) -> bool {
         !self.is_local() || self.fs_type.starts_with("fuse")
     }
 
     /// The path within the file system of one that lies on this mount.
-    pub fn inner_path(&self, path: &Path) -> PathBuf {
+    pub(crate) fn inner_path(&self, path: &Path) -> PathBuf {
         self.root.iter().skip(1).chain(path.iter().skip(self.point.iter().count())).collect()
     }
 

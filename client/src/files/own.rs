@@ -187,7 +187,7 @@ pub(crate) struct Sightings(Vec<String>);
 impl Sightings {
     const LISTED_MAX: usize = 12;
 
-    pub fn add(&mut self, path: &[u8]) {
+    pub(crate) fn add(&mut self, path: &[u8]) {
         let path = os::from_bytes(path);
         let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
         let dir = dir.unwrap_or(".".as_ref()).display().to_string();
@@ -197,7 +197,7 @@ impl Sightings {
     }
 
     /// `None` if there were none.
-    pub fn describe(&self) -> Option<String> {
+    pub(crate) fn describe(&self) -> Option<String> {
         (!self.0.is_empty()).then(|| format!("Farshore's own stores and state in {}", self.0.join(", ")))
     }
 }

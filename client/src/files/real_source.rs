@@ -67,14 +67,14 @@ impl RealSource {
 
     /// Also records access times.
     #[must_use]
-    pub fn with_atime(mut self) -> Self {
+    pub(crate) fn with_atime(mut self) -> Self {
         self.names = Arc::new(Names { atime: true, ..(*self.names).clone() });
         self
     }
 
     /// Follows symbolic links in the ancestors of these paths, and nowhere else.
     #[must_use]
-    pub fn leading_to(mut self, paths: &[Vec<u8>]) -> Self {
+    pub(crate) fn leading_to(mut self, paths: &[Vec<u8>]) -> Self {
         self.requested = Arc::new(Requested { paths: paths.to_vec(), ..Requested::default() });
         self
     }
@@ -82,7 +82,7 @@ impl RealSource {
     /// Treats these paths as disk images. Symbolic links are followed, and a block device is read
     /// like a regular file.
     #[must_use]
-    pub fn with_images(mut self, paths: &[Vec<u8>]) -> Self {
+    fn with_images(mut self, paths: &[Vec<u8>]) -> Self {
         let now = clock_gettime(ClockId::Realtime);
         let device_mtime = FileTime { secs: now.tv_sec, nanos: now.tv_nsec as u32 };
         self.requested =
@@ -92,7 +92,7 @@ impl RealSource {
 
     /// [`Self::with_images`] or [`Self::leading_to`], as a backup of these paths needs it.
     #[must_use]
-    pub fn for_backup(self, paths: &[Vec<u8>], are_images: bool) -> Self {
+    pub(crate) fn for_backup(self, paths: &[Vec<u8>], are_images: bool) -> Self {
         if are_images { self.with_images(paths) } else { self.leading_to(paths) }
     }
 

@@ -88,7 +88,7 @@ impl RealTarget {
     }
 
     /// Like [`Self::open`], with further options.
-    pub async fn open_with(
+    pub(crate) async fn open_with(
         host: &Host,
         path: &Path,
         how: WriteMode,
@@ -123,7 +123,7 @@ impl RealTarget {
 
     /// Simulates a reboot after everything written so far.
     #[cfg(test)]
-    pub fn after_reboot(mut self) -> Self {
+    pub(crate) fn after_reboot(mut self) -> Self {
         Arc::get_mut(&mut self.root).expect("the target is not shared yet").booted_secs = i64::MAX - 1;
         self
     }

@@ -12,13 +12,13 @@ use std::sync::{Mutex, PoisonError};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 /// The bytes to back up.
-pub type Stream = Pin<Box<dyn AsyncRead + Send>>;
+pub(crate) type Stream = Pin<Box<dyn AsyncRead + Send>>;
 /// Awaited at the end of the stream to confirm that it is complete, for example by the producer's
 /// exit status.
 pub type Verdict = Pin<Box<dyn Future<Output = io::Result<()>> + Send>>;
 
 /// A source with one streamed file and its synthetic parent directories.
-pub struct StreamSource {
+pub(crate) struct StreamSource {
     path: Vec<u8>,
     meta: Meta,
     stream: Mutex<Option<(Stream, Verdict)>>,
@@ -27,7 +27,7 @@ pub struct StreamSource {
 impl StreamSource {
     /// Presents the stream as the file `path`, modified at `now_ms` (Unix milliseconds). The path
     /// must be absolute, without `.`, `..` or doubled slashes.
-    pub fn new(path: Vec<u8>, now_ms: u64, stream: Stream, verdict: Verdict) -> Self {
+    pub(crate) fn new(path: Vec<u8>, now_ms: u64, stream: Stream, verdict: Verdict) -> Self {
         let meta = Meta::of_stream(now_ms as i64);
         StreamSource { path, meta, stream: Mutex::new(Some((stream, verdict))) }
     }

@@ -19,12 +19,12 @@ const VIRTUAL: [u32; 3] = [0x6573_5546, 0x6175_6673, 0x786f_4256];
 const OVERLAY: u32 = 0x794c_7630;
 
 /// Whether an open file is on a network file system.
-pub fn is_on_network(fd: impl AsFd) -> bool {
+pub(crate) fn is_on_network(fd: impl AsFd) -> bool {
     rustix::fs::fstatfs(fd).is_ok_and(|on| NETWORK.contains(&(on.f_type as u32)))
 }
 
 /// Whether the kernel itself keeps the names and inodes of this file system.
-pub fn is_native(fd: impl AsFd) -> bool {
+pub(crate) fn is_native(fd: impl AsFd) -> bool {
     rustix::fs::fstatfs(fd)
         .is_ok_and(|on| !NETWORK.iter().chain(&VIRTUAL).any(|magic| *magic == on.f_type as u32))
 }
@@ -34,7 +34,7 @@ pub fn is_native(fd: impl AsFd) -> bool {
 ///
 /// Waiting would also consume a write error that the file's owner has yet to see.
 #[expect(unsafe_code, reason = "rustix lacks sync_file_range")]
-pub fn start_writeback(fd: &OwnedFd) {
+pub(crate) fn start_writeback(fd: &OwnedFd) {
     if rustix::fs::fstatfs(fd).is_ok_and(|on| on.f_type as u32 == OVERLAY) {
         // Of the two calls, an overlay passes on only this one, which also empties the cache.
         let _ = rustix::fs::fadvise(fd, 0, None, Advice::DontNeed);
@@ -46,7 +46,7 @@ pub fn start_writeback(fd: &OwnedFd) {
 
 /// Retries a call a few times while it fails with a transient error.
 #[expect(clippy::disallowed_methods, reason = "it runs on a thread for blocking calls")]
-pub fn retry<T>(mut call: impl FnMut() -> Result<T>) -> Result<T> {
+pub(crate) fn retry<T>(mut call: impl FnMut() -> Result<T>) -> Result<T> {
     for pause_ms in SOURCE_RETRY_MS {
         match call() {
             Err(Errno::INTR | Errno::AGAIN | Errno::BUSY | Errno::STALE | Errno::NOMEM | Errno::TIMEDOUT) => {
@@ -59,7 +59,7 @@ pub fn retry<T>(mut call: impl FnMut() -> Result<T>) -> Result<T> {
 }
 
 /// Opens with `O_NOATIME`, or without it where that is refused: it needs ownership.
-pub fn without_atime(flags: OFlags, open: impl Fn(OFlags) -> Result<OwnedFd>) -> Result<OwnedFd> {
+pub(crate) fn without_atime(flags: OFlags, open: impl Fn(OFlags) -> Result<OwnedFd>) -> Result<OwnedFd> {
     match open(flags | OFlags::NOATIME) {
         Err(Errno::PERM) => open(flags),
         opened => opened,
@@ -67,7 +67,7 @@ pub fn without_atime(flags: OFlags, open: impl Fn(OFlags) -> Result<OwnedFd>) ->
 }
 
 /// Opens a directory for reading, given any handle to it.
-pub fn reopen_dir(dir: impl AsFd) -> Result<OwnedFd> {
+pub(crate) fn reopen_dir(dir: impl AsFd) -> Result<OwnedFd> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     without_atime(flags, |flags| rustix::fs::openat(&dir, ".", flags, Mode::empty()))
 }
@@ -78,7 +78,7 @@ pub fn names(dir: impl AsFd) -> Result<Vec<Vec<u8>>> {
 }
 
 /// Like [`names`], but `None` if there are more than `max`.
-pub fn names_up_to(dir: impl AsFd, max: usize) -> Result<Option<Vec<Vec<u8>>>> {
+pub(crate) fn names_up_to(dir: impl AsFd, max: usize) -> Result<Option<Vec<Vec<u8>>>> {
     let mut names = Vec::new();
     for entry in Dir::new(reopen_dir(dir)?)? {
         let entry = entry?;
@@ -96,14 +96,14 @@ pub fn names_up_to(dir: impl AsFd, max: usize) -> Result<Option<Vec<Vec<u8>>>> {
 }
 
 /// Whether a directory lists a name as a regular file. That does not touch what is mounted there.
-pub fn is_listed_as_file(dir: impl AsFd, name: &[u8]) -> bool {
+pub(crate) fn is_listed_as_file(dir: impl AsFd, name: &[u8]) -> bool {
     let mut entries = reopen_dir(dir).and_then(Dir::new).into_iter().flatten().map_while(Result::ok);
     entries.any(|entry| entry.file_name().to_bytes() == name && entry.file_type().is_file())
 }
 
 /// The length of the hole at an offset; 0 if there is data, or the file system cannot tell.
 /// Moves the file position.
-pub fn hole_at(fd: impl AsFd, offset: u64) -> u64 {
+pub(crate) fn hole_at(fd: impl AsFd, offset: u64) -> u64 {
     let end = match rustix::fs::seek(&fd, SeekFrom::Data(offset)) {
         // No data follows.
         Err(Errno::NXIO) => rustix::fs::fstat(&fd).map(|stat| stat.st_size as u64),
@@ -124,30 +124,30 @@ pub fn exact_dir(dir: std::path::PathBuf) -> std::path::PathBuf {
 }
 
 /// Opens a file for reading, without blocking or updating its access time.
-pub fn open_marker(path: &Path) -> io::Result<File> {
+pub(crate) fn open_marker(path: &Path) -> io::Result<File> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
     Ok(without_atime(flags, |flags| rustix::fs::open(path, flags, Mode::empty()))?.into())
 }
 
 /// Whether the path has led to nothing that this user may see.
-pub fn is_invisible(error: &io::Error) -> bool {
+pub(crate) fn is_invisible(error: &io::Error) -> bool {
     let invisible = [Errno::NOENT, Errno::NOTDIR, Errno::LOOP, Errno::ACCESS, Errno::NAMETOOLONG];
     Errno::from_io_error(error).is_some_and(|errno| invisible.contains(&errno))
 }
 
 /// `None` if the file system does not say.
-pub fn free_bytes(fd: impl AsFd) -> Option<u64> {
+pub(crate) fn free_bytes(fd: impl AsFd) -> Option<u64> {
     let on = rustix::fs::fstatvfs(fd).ok().filter(|on| on.f_blocks > 0)?;
     Some(on.f_bavail.saturating_mul(on.f_frsize))
 }
 
 /// The id of the mount that contains a path. `None` on kernels before 5.8.
-pub fn mount_id(path: &Path) -> Option<u64> {
+pub(crate) fn mount_id(path: &Path) -> Option<u64> {
     let stat = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::MNT_ID).ok()?;
     StatxFlags::from_bits_retain(stat.stx_mask).contains(StatxFlags::MNT_ID).then_some(stat.stx_mnt_id)
 }
 
-pub fn as_path(bytes: &[u8]) -> &Path {
+pub(crate) fn as_path(bytes: &[u8]) -> &Path {
     OsStr::from_bytes(bytes).as_ref()
 }
 

@@ -7,16 +7,11 @@ use rustix::io::Errno;
 /// The Linux limit on the size of one attribute value, and of a list of names.
 const VALUE_BYTES_MAX: usize = 64 << 10;
 /// The attribute that holds file capabilities.
-pub const CAPABILITY: &[u8] = super::meta::CAPABILITY;
+pub(crate) const CAPABILITY: &[u8] = super::meta::CAPABILITY;
 
 /// Returns the bytes that a call writes into a buffer. Tries a small buffer first, then the largest
 /// that Linux fills. Querying the length with an empty buffer does not work: rustix returns 0 for
 /// it.
-pub fn sized(call: impl Fn(&mut [u8]) -> rustix::io::Result<usize>) -> Option<Vec<u8>> {
-    read(call).ok()
-}
-
-/// Like [`sized`], but returns the error.
 pub(super) fn read(call: impl Fn(&mut [u8]) -> rustix::io::Result<usize>) -> rustix::io::Result<Vec<u8>> {
     let mut small = [0u8; 512];
     match retry(|| call(&mut small)) {
@@ -45,7 +40,7 @@ pub fn names(list: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// The names in `list` to remove because `meta` lacks them, such as an ACL inherited from the
 /// directory's default ACL. Only attributes that every backup can see are considered: `trusted.*`
 /// is visible only to root, and security labels belong to the machine.
-pub fn unwanted<'a>(list: &'a [u8], meta: &'a Meta) -> impl Iterator<Item = &'a [u8]> {
+pub(crate) fn unwanted<'a>(list: &'a [u8], meta: &'a Meta) -> impl Iterator<Item = &'a [u8]> {
     let counts = |name: &[u8]| {
         name.starts_with(b"user.") || name.starts_with(b"system.posix_acl_") || name == CAPABILITY
     };

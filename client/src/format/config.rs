@@ -77,7 +77,7 @@ impl Default for RepoConfig {
 
 impl RepoConfig {
     /// Largest value of [`Self::bundle_bytes`].
-    pub const BUNDLE_BYTES_MAX: u32 = ChunkSizes::MEAN_MAX;
+    pub(crate) const BUNDLE_BYTES_MAX: u32 = ChunkSizes::MEAN_MAX;
     /// The valid values of [`Self::pack_bytes`]. A full pack has room for one more chunk.
     pub const PACK_BYTES: RangeInclusive<u32> = 64 << 10..=(PACK_BYTES_MAX - CHUNK_BYTES_MAX) as u32;
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::vec::IntoIter;
 
 /// Longest list kept in the entry itself: 64 MiB of file at the mean chunk size.
-pub const CONTENT_INLINE_MAX: usize = 64;
+pub(crate) const CONTENT_INLINE_MAX: usize = 64;
 
 /// A piece of a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -42,7 +42,7 @@ pub enum Content {
 impl Content {
     /// Returns the content as it would be without bundles and patches. Equal files have equal results, except
     /// that two long lists may differ in their patches alone.
-    pub fn unbundled(&self) -> Cow<'_, Content> {
+    pub(crate) fn unbundled(&self) -> Cow<'_, Content> {
         match self {
             Content::Slice(slice) => Cow::Owned(Content::Inline(vec![slice.chunk])),
             Content::Inline(items) if items.iter().any(is_source) => {
@@ -123,7 +123,7 @@ impl SourceChunk {
         })
     }
 
-    pub fn item(&self) -> ContentChunk {
+    fn item(&self) -> ContentChunk {
         ContentChunk { id: self.id, len: self.len | IS_SOURCE | if self.is_patch { IS_PATCH } else { 0 } }
     }
 }
@@ -149,7 +149,7 @@ pub(crate) struct Patched {
 
 impl Patched {
     /// The bytes of its patches, which a reader holds until the larger sources arrive.
-    pub fn patch_bytes(&self) -> u64 {
+    pub(crate) fn patch_bytes(&self) -> u64 {
         self.sources.iter().filter(|source| source.is_patch).map(|source| u64::from(source.len)).sum()
     }
 
@@ -164,7 +164,7 @@ impl Patched {
 }
 
 /// Collects the chunks of one file.
-pub struct ContentBuilder {
+pub(crate) struct ContentBuilder {
     keys: RepoKeys,
     /// The items of each chunk.
     inline: Vec<Vec<ContentChunk>>,
@@ -176,15 +176,15 @@ pub struct ContentBuilder {
 
 impl ContentBuilder {
     /// Starts an empty file.
-    pub fn new(keys: RepoKeys) -> Self {
+    pub(crate) fn new(keys: RepoKeys) -> Self {
         ContentBuilder { keys, inline: Vec::new(), sources: Vec::new(), list: None, size: 0 }
     }
     /// Returns the number of bytes added so far.
-    pub fn size(&self) -> u64 {
+    pub(crate) fn size(&self) -> u64 {
         self.size
     }
     /// Adds the next chunk, or a source of it. Finished list nodes are appended to `out`.
-    pub fn push(&mut self, chunk: ContentChunk, out: &mut Vec<NewChunk>) {
+    pub(crate) fn push(&mut self, chunk: ContentChunk, out: &mut Vec<NewChunk>) {
         self.sources.push(chunk);
         if is_source(&chunk) {
             return;
@@ -202,7 +202,7 @@ impl ContentBuilder {
         }
     }
     /// Finishes the list and appends its remaining nodes to `out`.
-    pub fn finish(self, out: &mut Vec<NewChunk>) -> Content {
+    pub(crate) fn finish(self, out: &mut Vec<NewChunk>) -> Content {
         match self.list {
             Some(list) => Content::List { root: list.finish(out).id },
             None => Content::Inline(self.inline.concat()),
@@ -268,7 +268,7 @@ impl Placed {
     }
     /// Takes the bytes out of the plaintext of [`Self::stored`]. A slice is copied, so that it does
     /// not keep its whole bundle in memory.
-    pub fn extract(&self, stored: &Bytes) -> Result<Bytes> {
+    pub(crate) fn extract(&self, stored: &Bytes) -> Result<Bytes> {
         check_chunk_len(self.stored().len, stored.len())?;
         let Some(bundle) = self.bundle else { return Ok(stored.clone()) };
         let slice = stored.get(bundle.offset as usize..).and_then(|rest| rest.get(..self.len as usize));
@@ -278,7 +278,7 @@ impl Placed {
 
 /// Checks a chunk's plaintext length against what its file's entry records. Everything that reads
 /// or checks files uses this, so `check` fails exactly where a restore would.
-pub fn check_chunk_len(recorded: u32, found: usize) -> Result<()> {
+pub(crate) fn check_chunk_len(recorded: u32, found: usize) -> Result<()> {
     if recorded as usize == found {
         Ok(())
     } else {
@@ -379,7 +379,7 @@ impl ContentIter {
         }
     }
     /// Like [`Self::next`], but fails if the chunks do not add up to `size`.
-    pub async fn next_within(&mut self, size: u64) -> Result<Option<Placed>> {
+    pub(crate) async fn next_within(&mut self, size: u64) -> Result<Option<Placed>> {
         let next = self.next().await?;
         let sound = match next {
             Some(placed) => placed.len > 0 && placed.offset + u64::from(placed.len) <= size,
@@ -411,7 +411,7 @@ impl ContentIter {
     }
     /// Returns the list nodes read since the last call. The file needs these tree chunks in
     /// addition to its data.
-    pub fn take_visited(&mut self) -> Vec<ChunkId> {
+    pub(crate) fn take_visited(&mut self) -> Vec<ChunkId> {
         std::mem::take(&mut self.visited)
     }
 

@@ -27,9 +27,10 @@ pub mod pool;
 mod tests;
 
 pub use config::RepoConfig;
-pub use content::{Content, ContentBuilder, ContentChunk, ContentIter, InBundle, Placed, Slice};
+pub(crate) use content::ContentBuilder;
+pub use content::{Content, ContentChunk, ContentIter, InBundle, Placed, Slice};
 pub use nodes::{ChunkSource, NewChunk};
-pub use pool::Pool;
+pub(crate) use pool::Pool;
 pub use sealed::{Compression, Opener, Sealer, unseal};
 pub use snapshot::{SnapshotInfo, SnapshotStats, UnreadablePath};
 pub use tree::{DirBuilder, DirIter, Entry, Node};

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use std::vec::IntoIter;
 
 /// Version byte of every tree node.
-pub const NODE_VERSION: u8 = 1;
+pub(crate) const NODE_VERSION: u8 = 1;
 const HEAD_BYTES: usize = 3;
 /// Minimum node size for a content-defined cut, which avoids tiny chunks.
 const NODE_BYTES_MIN: usize = 4 << 10;
@@ -27,7 +27,7 @@ const NODE_BYTES_MIN: usize = 4 << 10;
 const NODE_BYTES_MAX: usize = 256 << 10;
 /// Maximum tree depth. Each level at least halves the number of nodes, and typically divides it
 /// by 100.
-pub const LEVELS_MAX: u8 = 24;
+pub(crate) const LEVELS_MAX: u8 = 24;
 
 /// The kind of items in a tree.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -108,7 +108,7 @@ struct Level {
 }
 
 /// Builds a chunked tree from a stream of items, holding one unfinished node per level.
-pub struct NodeBuilder {
+pub(crate) struct NodeBuilder {
     keys: RepoKeys,
     form: Form,
     levels: Vec<Level>,
@@ -116,13 +116,20 @@ pub struct NodeBuilder {
 
 impl NodeBuilder {
     /// Starts an empty tree.
-    pub fn new(keys: RepoKeys, form: Form) -> Self {
+    pub(crate) fn new(keys: RepoKeys, form: Form) -> Self {
         NodeBuilder { keys, form, levels: Vec::new() }
     }
 
     /// Adds an encoded leaf item. `first` is its name (empty in content trees), and the hash of
     /// `at` decides whether the node ends after it. Finished nodes are appended to `out`.
-    pub fn push(&mut self, item: &[u8], first: &[u8], at: &[u8], weight: u64, out: &mut Vec<NewChunk>) {
+    pub(crate) fn push(
+        &mut self,
+        item: &[u8],
+        first: &[u8],
+        at: &[u8],
+        weight: u64,
+        out: &mut Vec<NewChunk>,
+    ) {
         self.push_at(0, item, first, at, weight, out);
     }
 
@@ -171,7 +178,7 @@ impl NodeBuilder {
     }
 
     /// Closes every node and returns the root. An empty tree is one empty leaf.
-    pub fn finish(mut self, out: &mut Vec<NewChunk>) -> Root {
+    pub(crate) fn finish(mut self, out: &mut Vec<NewChunk>) -> Root {
         if self.levels.is_empty() {
             self.levels.push(Level::new(self.form, 0));
         }
@@ -244,7 +251,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8], form: Form, level: Option<u8>) 
 }
 
 /// Returns the next node of a depth-first walk and its expected level.
-pub fn next_node(
+pub(crate) fn next_node(
     root: &mut Option<ChunkId>,
     links: &mut Vec<(u8, IntoIter<Link>)>,
 ) -> Option<(ChunkId, Option<u8>)> {

@@ -91,7 +91,7 @@ pub(crate) fn append_table(patch: &mut Vec<u8>, extents: &[Extent]) {
 
 impl Patched {
     /// Reads the table from the plaintext of the patch.
-    pub fn extents(&self, patch: &[u8]) -> Result<Vec<Extent>> {
+    pub(crate) fn extents(&self, patch: &[u8]) -> Result<Vec<Extent>> {
         let decode = || {
             let (rest, len) = patch.split_last_chunk()?;
             let table = rest.get(rest.len().checked_sub(u32::from_le_bytes(*len) as usize)?..)?;
@@ -101,7 +101,7 @@ impl Patched {
     }
 
     /// Puts the chunk together from the plaintext of each source, and verifies it.
-    pub fn assemble(&self, keys: &RepoKeys, sources: &[Bytes]) -> Result<Bytes> {
+    pub(crate) fn assemble(&self, keys: &RepoKeys, sources: &[Bytes]) -> Result<Bytes> {
         assert_eq!(sources.len(), self.sources.len(), "each source was fetched");
         self.sources
             .iter()

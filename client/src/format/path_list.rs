@@ -25,7 +25,7 @@ pub fn summarize(paths: &[Vec<u8>]) -> Option<Vec<u8>> {
 }
 
 /// The directory of a summary; `None` for an ordinary path.
-pub fn summary_root(path: &[u8]) -> Option<&[u8]> {
+pub(crate) fn summary_root(path: &[u8]) -> Option<&[u8]> {
     let end = path.windows(MARK.len()).position(|window| window == MARK)?;
     Some(&path[..end.max(1)])
 }

@@ -5,11 +5,11 @@ use std::sync::{Mutex, MutexGuard};
 
 /// An object pool. It starts empty and grows to the peak number of concurrent users.
 #[derive(Debug)]
-pub struct Pool<T>(Mutex<Vec<T>>);
+pub(crate) struct Pool<T>(Mutex<Vec<T>>);
 
 impl<T> Pool<T> {
     /// Runs `work` with exclusive use of a pooled object, calling `make` if the pool is empty.
-    pub fn lend<R>(&self, make: impl FnOnce() -> T, work: impl FnOnce(&mut T) -> R) -> R {
+    pub(crate) fn lend<R>(&self, make: impl FnOnce() -> T, work: impl FnOnce(&mut T) -> R) -> R {
         let free = self.all().pop();
         let mut object = free.unwrap_or_else(make);
         let done = work(&mut object);
@@ -18,12 +18,12 @@ impl<T> Pool<T> {
     }
 
     /// Removes an object from the pool.
-    pub fn take(&self) -> Option<T> {
+    pub(crate) fn take(&self) -> Option<T> {
         self.all().pop()
     }
 
     /// Adds an object to the pool.
-    pub fn give(&self, object: T) {
+    pub(crate) fn give(&self, object: T) {
         self.all().push(object);
     }
 

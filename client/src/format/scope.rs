@@ -81,7 +81,7 @@ pub(crate) enum Rule {
 
 impl Rule {
     /// Whether the `new` rules of this kind leave out anything that the `old` ones did not.
-    pub fn is_stricter(self, new: &BTreeSet<(u8, u64)>, old: &BTreeSet<(u8, u64)>) -> bool {
+    pub(crate) fn is_stricter(self, new: &BTreeSet<(u8, u64)>, old: &BTreeSet<(u8, u64)>) -> bool {
         let new = self.values(new);
         let old = self.values(old);
         if self == Rule::Size {
@@ -96,7 +96,7 @@ impl Rule {
     }
 
     /// Why a path that was saved before is a gap now.
-    pub fn describe(self) -> &'static str {
+    pub(crate) fn describe(self) -> &'static str {
         match self {
             Rule::Size => "it has grown beyond --exclude-larger-than",
             Rule::Marker => "a marker file now leaves it out",
@@ -114,24 +114,24 @@ impl Rule {
 
 impl Evidence {
     /// The id of the file system at a path, if it was recorded.
-    pub fn volume_at(&self, path: &[u8]) -> Option<u64> {
+    pub(crate) fn volume_at(&self, path: &[u8]) -> Option<u64> {
         ancestors(path).find_map(|dir| self.volumes.get(dir).copied())
     }
 
     /// Stands for the file systems at and below a path, if they were recorded.
-    pub fn volumes_digest(&self, dir: &[u8]) -> Option<u64> {
+    pub(crate) fn volumes_digest(&self, dir: &[u8]) -> Option<u64> {
         let below =
             Vec::from_iter(self.volumes.iter().filter(|(path, _)| *path != dir && is_within(path, dir)));
         let all = super::nodes::encode(&(self.volume_at(dir), below));
         (!self.volumes.is_empty()).then(|| u64::from_le_bytes(sum_parts(&[&all])))
     }
 
-    pub fn has_volume_below(&self, dir: &[u8]) -> bool {
+    pub(crate) fn has_volume_below(&self, dir: &[u8]) -> bool {
         self.volumes.keys().any(|path| path != dir && is_within(path, dir))
     }
 
     /// Whether the user has made a kind of rule stricter since an `older` snapshot, which gives up what it drops.
-    pub fn has_tightened(&self, rule: Rule, older: &Evidence) -> bool {
+    pub(crate) fn has_tightened(&self, rule: Rule, older: &Evidence) -> bool {
         match rule {
             Rule::Kernel => true,
             // Without a file, only the local cache is excluded in this way.

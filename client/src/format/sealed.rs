@@ -196,7 +196,13 @@ impl Opener {
     }
 
     /// Like [`Self::check`], and returns the length of the plaintext.
-    pub fn measure(&mut self, keys: &RepoKeys, kind: PackKind, id: &ChunkId, sealed: &[u8]) -> Result<usize> {
+    pub(crate) fn measure(
+        &mut self,
+        keys: &RepoKeys,
+        kind: PackKind,
+        id: &ChunkId,
+        sealed: &[u8],
+    ) -> Result<usize> {
         match decrypt(&mut self.scratch, keys, kind, id, sealed)? {
             Body::Raw(plain) => check_name(keys, kind, id, plain).map(|()| plain.len()),
             Body::Zstd(len, frame) => {

@@ -117,7 +117,7 @@ pub struct SnapshotInfo {
 
 impl SnapshotInfo {
     /// Appends an unreadable path if it fits. `room` tracks the bytes that the list uses so far.
-    pub fn note_unreadable(list: &mut Vec<UnreadablePath>, room: &mut usize, path: &[u8], why: &str) {
+    pub(crate) fn note_unreadable(list: &mut Vec<UnreadablePath>, room: &mut usize, path: &[u8], why: &str) {
         let why: String = why.chars().take(UNREADABLE_WHY_MAX / 4).collect();
         let bytes = path.len() + why.len() + 8;
         if *room + bytes <= UNREADABLE_BYTES_MAX {
@@ -178,7 +178,7 @@ impl SnapshotInfo {
     }
 
     /// Returns whether `path`, an ancestor or a descendant was unreadable.
-    pub fn lacks(&self, path: &RelPath) -> bool {
+    pub(crate) fn lacks(&self, path: &RelPath) -> bool {
         self.unreadable.iter().any(|gap| {
             let gap = gap.path.split(|b| *b == b'/').filter(|part| !part.is_empty());
             gap.zip(path.parts()).all(|(gap, part)| gap == part)
@@ -191,7 +191,7 @@ impl SnapshotInfo {
     }
 
     /// Seals a replacement for `former`, preserving trailing fields written by a later release.
-    pub fn seal_over(
+    pub(crate) fn seal_over(
         &self,
         former: &[u8],
         keys: &RepoKeys,

@@ -68,7 +68,7 @@ pub enum Node {
 impl Node {
     /// Returns the node as it would be without bundles, and as [`Content::unbundled`] without patches. Equal
     /// results mean equal files.
-    pub fn unbundled(&self) -> Cow<'_, Node> {
+    pub(crate) fn unbundled(&self) -> Cow<'_, Node> {
         match self {
             Node::File { size, content } if let Cow::Owned(content) = content.unbundled() => {
                 Cow::Owned(Node::File { size: *size, content })
@@ -91,7 +91,7 @@ impl Node {
 }
 
 /// Returns whether a name is valid in a directory.
-pub fn name_is_sound(name: &[u8]) -> bool {
+pub(crate) fn name_is_sound(name: &[u8]) -> bool {
     flaw(name).is_none()
 }
 
@@ -209,7 +209,7 @@ impl DirIter {
 }
 
 /// Finds one entry of a directory by name, reading one node a level.
-pub async fn lookup(source: &dyn ChunkSource, root: ChunkId, name: &[u8]) -> Result<Option<Entry>> {
+pub(crate) async fn lookup(source: &dyn ChunkSource, root: ChunkId, name: &[u8]) -> Result<Option<Entry>> {
     let mut id = root;
     let mut expected = None;
     loop {

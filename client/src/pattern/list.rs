@@ -33,7 +33,7 @@ impl PatternList {
     }
 
     /// Whether any of its patterns is negated.
-    pub fn has_negation(&self) -> bool {
+    pub(crate) fn has_negation(&self) -> bool {
         self.has_negation
     }
 
@@ -48,7 +48,7 @@ impl PatternList {
     }
 
     /// Like [`Self::matches`], but a pattern that is not negated must match at least `depth` names.
-    pub fn matches_below(&self, path: &[&[u8]], depth: usize) -> bool {
+    pub(crate) fn matches_below(&self, path: &[&[u8]], depth: usize) -> bool {
         self.tries.iter().any(|trie| trie.walk(path, depth).is_match())
     }
 
@@ -67,7 +67,7 @@ impl PatternList {
     }
 
     /// Whether the list matches a directory or may match something below it.
-    pub fn may_match_within(&self, dir: &[&[u8]]) -> bool {
+    pub(crate) fn may_match_within(&self, dir: &[&[u8]]) -> bool {
         self.tries.iter().any(|trie| {
             let walk = trie.walk(dir, 0);
             walk.is_match() || walk.active.iter().any(|node| trie.nodes[*node].last_below > walk.last_negated)

@@ -17,7 +17,7 @@ struct Planned {
 }
 
 impl Ahead {
-    pub fn nothing((window, patches): (Window, Patches)) -> (Window, Self) {
+    pub(crate) fn nothing((window, patches): (Window, Patches)) -> (Window, Self) {
         (window, Ahead(patches, None))
     }
 
@@ -37,7 +37,7 @@ impl Ahead {
     }
 
     /// The plan for the chunks that the window really needs, and their download if it is running.
-    pub async fn resolve(
+    pub(crate) async fn resolve(
         self,
         reader: &ChunkReader,
         wanted: &[ChunkId],

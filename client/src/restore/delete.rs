@@ -17,7 +17,7 @@ use std::io;
 use std::sync::Arc;
 
 /// Finds and removes the extra entries of a target.
-pub struct Deleter<'a> {
+pub(crate) struct Deleter<'a> {
     /// The tree being restored into.
     pub target: &'a dyn Target,
     /// Knows the entries that belong to a store or a cluster.
@@ -41,7 +41,7 @@ pub struct Deleter<'a> {
 impl Deleter<'_> {
     /// Deletes the entries of `dir` that the snapshot lacks. Skips a directory that is only an
     /// ancestor of backed-up paths, because the snapshot does not record its other entries.
-    pub async fn dir(&self, dir: &RelPath, node: ChunkId, writer: &mut Writer<'_>) {
+    pub(crate) async fn dir(&self, dir: &RelPath, node: ChunkId, writer: &mut Writer<'_>) {
         if !self.is_known(dir) || self.snapshot.info.has_unlisted_gaps() {
             return;
         }
@@ -85,7 +85,7 @@ impl Deleter<'_> {
 
     /// Deletes directories where the window has a non-directory, and vice versa. An entry that must
     /// stay is reported later, when the restore fails to replace it.
-    pub async fn remove_conflicts(&self, window: &Window, writer: &mut Writer<'_>) {
+    pub(crate) async fn remove_conflicts(&self, window: &Window, writer: &mut Writer<'_>) {
         let others = window.before.iter().map(|step| match step {
             Before::Dir(path) => (path.clone(), true),
             Before::Symlink(path, ..) | Before::Special(path, ..) => (path.clone(), false),
@@ -199,7 +199,7 @@ impl Deleter<'_> {
     }
 
     /// The entries of `dir` that the snapshot lacks and that are not Farshore's own, if it was backed up whole.
-    pub async fn foreign(&self, dir: &RelPath, node: ChunkId) -> Vec<RelPath> {
+    pub(crate) async fn foreign(&self, dir: &RelPath, node: ChunkId) -> Vec<RelPath> {
         let mut foreign = Vec::new();
         if self.is_known(dir) {
             // A missing directory has no extra entries.
@@ -312,7 +312,7 @@ impl Deleter<'_> {
 }
 
 /// Patterns for the paths that were backed up. The summary of an overlong list matches nothing.
-pub fn saved_paths(snapshot: &Snapshot) -> PatternList {
+pub(crate) fn saved_paths(snapshot: &Snapshot) -> PatternList {
     PatternList::new(&snapshot.info.paths.iter().map(|path| Pattern::exactly(path)).collect::<Vec<_>>())
 }
 

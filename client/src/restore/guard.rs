@@ -19,7 +19,7 @@ impl<'a> Guard<'a> {
     }
 
     /// Fails if the target itself is protected. An empty one has nothing to lose.
-    pub async fn check_root(&self) -> Result<()> {
+    pub(crate) async fn check_root(&self) -> Result<()> {
         let failed = |error| Error::local("cannot examine the target", error);
         if self.target.is_protected(&RelPath::root()).await.map_err(failed)?
             && !self.target.is_empty().await.map_err(failed)?
@@ -32,7 +32,7 @@ impl<'a> Guard<'a> {
     }
 
     /// Whether an entry must stay as it is.
-    pub async fn spares(&self, path: &RelPath) -> io::Result<bool> {
+    pub(crate) async fn spares(&self, path: &RelPath) -> io::Result<bool> {
         let is_protected = self.target.is_protected(path).await?;
         if is_protected {
             self.spared.lock().expect("lock poisoned").add(path.as_bytes());
@@ -41,7 +41,7 @@ impl<'a> Guard<'a> {
     }
 
     /// Says what was spared, if anything.
-    pub fn notice(&self) -> Option<String> {
+    pub(crate) fn notice(&self) -> Option<String> {
         Some(format!("{} are left as they are", self.spared.lock().expect("lock poisoned").describe()?))
     }
 }

@@ -22,17 +22,17 @@ pub(crate) struct History<'a> {
 
 impl History<'_> {
     /// Whether the restored snapshot has any entry at this path.
-    pub async fn has_path(&self, path: &RelPath) -> bool {
+    pub(crate) async fn has_path(&self, path: &RelPath) -> bool {
         self.node(self.snapshot, path).await.is_some()
     }
 
     /// Whether the restored snapshot has this entry.
-    pub async fn is_current(&self, path: &RelPath, existing: &ExistingEntry) -> bool {
+    pub(crate) async fn is_current(&self, path: &RelPath, existing: &ExistingEntry) -> bool {
         self.has(self.snapshot, path, existing).await
     }
 
     /// Whether an earlier snapshot has this entry. Of those that can have seen it, the first and the last are asked.
-    pub async fn is_earlier(&self, path: &RelPath, existing: &ExistingEntry) -> bool {
+    pub(crate) async fn is_earlier(&self, path: &RelPath, existing: &ExistingEntry) -> bool {
         let end = self.index.saved.iter().position(|one| one.snapshot.id == self.snapshot.id);
         let saved_at = absolute(&self.base, path);
         let may_have = |Saved { snapshot, .. }: &&Saved| {

@@ -123,7 +123,7 @@ impl Window {
 }
 
 /// Turns a walk into windows.
-pub struct Planner {
+pub(crate) struct Planner {
     source: Arc<dyn ChunkSource>,
     walk: Walk,
     select: Arc<Selector>,
@@ -156,7 +156,12 @@ struct Filled {
 
 impl Planner {
     /// Creates a planner for the entries of `walk` that `select` admits.
-    pub fn new(source: Arc<dyn ChunkSource>, walk: Walk, select: Select, limits: WindowLimits) -> Self {
+    pub(crate) fn new(
+        source: Arc<dyn ChunkSource>,
+        walk: Walk,
+        select: Select,
+        limits: WindowLimits,
+    ) -> Self {
         let open = Vec::new();
         let links = HardLinks::default();
         Planner {
@@ -178,7 +183,7 @@ impl Planner {
     }
 
     /// Plans the next window. Returns `None` at the end.
-    pub async fn next(&mut self) -> Option<Window> {
+    pub(crate) async fn next(&mut self) -> Option<Window> {
         self.next_guarded(&Guard::new(&Nowhere)).await
     }
 
@@ -234,7 +239,7 @@ impl Planner {
     async fn step(&mut self, step: Step, plan: &mut Window, filled: &mut Filled) {
         match step {
             Step::Entry(path, entry) => self.entry(path, entry, plan, filled).await,
-            Step::Leave(_) => self.leave(plan, true),
+            Step::Leave => self.leave(plan, true),
             Step::Broken(path, error) => {
                 // The root is not among the open directories.
                 if path != RelPath::root() {

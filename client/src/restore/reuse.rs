@@ -41,7 +41,7 @@ pub enum Overwrite {
 
 impl Overwrite {
     /// Whether an existing entry is kept regardless of its contents. `mtime` is the snapshot's.
-    pub fn keeps(self, existing: &ExistingEntry, mtime: crate::files::FileTime) -> bool {
+    pub(crate) fn keeps(self, existing: &ExistingEntry, mtime: crate::files::FileTime) -> bool {
         match self {
             Overwrite::Always | Overwrite::IfChanged | Overwrite::Resume => false,
             Overwrite::IfNewer => existing.mtime >= mtime,
@@ -51,7 +51,7 @@ impl Overwrite {
 }
 
 /// A file to write, with the parts that were reused.
-pub struct Prepared {
+pub(crate) struct Prepared {
     /// The file. Its `uses` lists only the chunks still to fetch.
     pub file: PlannedFile,
     /// The reused pieces of a small file.
@@ -65,14 +65,14 @@ type Matches = (Arc<dyn ReadAt>, Vec<Option<Bytes>>);
 
 /// How the existing file compares with the one to write.
 #[derive(Default)]
-pub struct OldFile {
+pub(crate) struct OldFile {
     matches: Option<Matches>,
     /// Whether it has the same contents, so that replacing it loses nothing.
     pub is_equal: bool,
 }
 
 /// What to do with a file.
-pub enum Ready {
+pub(crate) enum Ready {
     /// Write it, with the help of [`Reuse::start`].
     Write(Prepared, OldFile),
     /// Its contents already match, so only set its attributes.
@@ -82,7 +82,7 @@ pub enum Ready {
 }
 
 /// Compares planned files with the existing ones.
-pub struct Reuse<'a> {
+pub(crate) struct Reuse<'a> {
     /// The tree being restored into.
     pub target: &'a dyn Target,
     /// Provides the keys, the thread pool for hashing and the tree chunks.
@@ -96,7 +96,7 @@ pub struct Reuse<'a> {
 impl Reuse<'_> {
     /// Decides what to do with a file, given the existing entry at its path. `open` is its handle
     /// if an earlier window started it. Nothing is written yet.
-    pub async fn decide(
+    pub(crate) async fn decide(
         &self,
         file: PlannedFile,
         existing: Option<ExistingEntry>,
@@ -143,7 +143,7 @@ impl Reuse<'_> {
     }
 
     /// Takes over what the existing file, or an interrupted restore, has of a file.
-    pub async fn start(&self, ready: &mut Prepared, old: OldFile) {
+    pub(crate) async fn start(&self, ready: &mut Prepared, old: OldFile) {
         if let Some((opened, right)) = old.matches {
             self.reuse_chunks(ready, &opened, right).await;
         }
@@ -220,12 +220,7 @@ impl Reuse<'_> {
     }
 
     /// Compares a file with the expected chunks; see [`match_chunks`].
-    pub async fn match_chunks(
-        &self,
-        old: &Arc<dyn ReadAt>,
-        uses: &[Placed],
-        kept: bool,
-    ) -> Vec<Option<Bytes>> {
+    async fn match_chunks(&self, old: &Arc<dyn ReadAt>, uses: &[Placed], kept: bool) -> Vec<Option<Bytes>> {
         match_chunks(&self.context.reader, old, uses, kept).await
     }
 }
@@ -260,7 +255,7 @@ pub(super) async fn matches_from(
 
 /// Compares a file with the expected chunks. Returns `Some` for each chunk that matches, with its
 /// bytes if `kept` is set and empty otherwise.
-pub async fn match_chunks(
+pub(crate) async fn match_chunks(
     reader: &Arc<ChunkReader>,
     old: &Arc<dyn ReadAt>,
     uses: &[Placed],

@@ -56,7 +56,7 @@ fn read_tree(root: &Path) -> BTreeMap<Vec<u8>, Seen> {
 }
 
 /// Builds a snapshot with a variety of entries. Also returns the contents of its files by path.
-pub async fn plant(pack_bytes: usize) -> (Planter, BTreeMap<Vec<u8>, Vec<u8>>) {
+async fn plant(pack_bytes: usize) -> (Planter, BTreeMap<Vec<u8>, Vec<u8>>) {
     let mut p = Planter::new(pack_bytes).await;
     let mut files = BTreeMap::new();
     let mut deep = Vec::new();
@@ -100,7 +100,7 @@ pub async fn plant(pack_bytes: usize) -> (Planter, BTreeMap<Vec<u8>, Vec<u8>>) {
     (p, files)
 }
 
-pub fn tiny() -> WindowLimits {
+fn tiny() -> WindowLimits {
     WindowLimits { uses: 13, bytes: 70_000, small_bytes: 9_000, small_file: 3_000 }
 }
 
@@ -111,7 +111,7 @@ pub async fn restore(repo: &Repository, spec: &[u8], options: Options, to: &Path
     repo.restore(&snapshot, &options, &target, &Silent).await.unwrap()
 }
 
-pub fn assert_files(to: &Path, files: &BTreeMap<Vec<u8>, Vec<u8>>) {
+fn assert_files(to: &Path, files: &BTreeMap<Vec<u8>, Vec<u8>>) {
     let got = read_tree(to);
     let got_files: BTreeMap<_, _> =
         got.iter().filter(|(_, v)| v.0 == 'f').map(|(k, v)| (k.clone(), v.4.clone())).collect();

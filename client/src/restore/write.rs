@@ -28,7 +28,7 @@ const UNKNOWN: &str = "a chunk is unknown to the catalogue";
 const FULL_ERRORS_MAX: u32 = 64;
 
 /// Writes windows into a target, one after another.
-pub struct Writer<'a> {
+pub(crate) struct Writer<'a> {
     target: &'a dyn Target,
     progress: &'a dyn Progress,
     /// The large file that the previous window left unfinished.
@@ -97,13 +97,13 @@ impl<'a> Writer<'a> {
     }
 
     /// Reports a path that could not be restored.
-    pub fn problem(&mut self, path: &RelPath, why: &str) {
+    pub(crate) fn problem(&mut self, path: &RelPath, why: &str) {
         self.summary.problems += 1;
         self.progress.event(Event::Problem { path: path.as_bytes(), why });
     }
 
     /// Compares files with the target and returns those that still need writing.
-    pub async fn prepare(&mut self, files: Vec<PlannedFile>, reuse: &Reuse<'_>) -> Vec<Prepared> {
+    pub(crate) async fn prepare(&mut self, files: Vec<PlannedFile>, reuse: &Reuse<'_>) -> Vec<Prepared> {
         let mut prepared = Vec::with_capacity(files.len());
         let paths: Vec<RelPath> = files.iter().map(|file| file.path.clone()).collect();
         let existing = self.target.look(&paths).await;
@@ -192,28 +192,28 @@ impl<'a> Writer<'a> {
     }
 
     /// The entry that exists at a path.
-    pub async fn look(&self, path: &RelPath) -> io::Result<Option<ExistingEntry>> {
+    pub(crate) async fn look(&self, path: &RelPath) -> io::Result<Option<ExistingEntry>> {
         self.target.look(std::slice::from_ref(path)).await.pop().unwrap_or(Ok(None))
     }
 
     /// Reports a notice, which does not count as a problem.
-    pub fn notice(&self, text: &str) {
+    pub(crate) fn notice(&self, text: &str) {
         self.progress.event(Event::Notice { text });
     }
 
     /// Counts a deleted entry.
-    pub fn removed(&mut self, path: &RelPath) {
+    pub(crate) fn removed(&mut self, path: &RelPath) {
         self.summary.removed += 1;
         self.progress.event(Event::Removed { path: path.as_bytes() });
     }
 
     /// Whether the target is out of space, so that further fetching is pointless.
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.full_errors >= FULL_ERRORS_MAX
     }
 
     /// Creates symbolic links and special files.
-    pub async fn before(&mut self, steps: Vec<Before>, overwrite: Overwrite) {
+    pub(crate) async fn before(&mut self, steps: Vec<Before>, overwrite: Overwrite) {
         let mut links = Vec::new();
         for step in steps {
             let link = if let Before::Symlink(_, target, _) = &step { Some(&target[..]) } else { None };
@@ -251,7 +251,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Sets the attributes of finished directories, of which each follows those below it.
-    pub async fn finish_dirs(&mut self, mut dirs: Vec<(RelPath, Meta)>) {
+    pub(crate) async fn finish_dirs(&mut self, mut dirs: Vec<(RelPath, Meta)>) {
         let paths = Vec::from_iter(dirs.iter().map(|(path, _)| path.clone()));
         self.keep_dirs_private(&paths, &mut dirs).await;
         if self.options.dry_run {

@@ -1,9 +1,11 @@
 //! Tests of retention plans.
 
+use super::plan::{Selection, plan_selection};
 use super::*;
 use crate::crypto::MasterKey;
 use crate::format::scope::Scope;
 use crate::format::{SnapshotInfo, SnapshotStats};
+use crate::snapshot_index::{Saved, SnapshotIndex};
 use farshore_core::catalogue::{RepoLock, SnapshotKind, SnapshotMarks};
 use farshore_core::host::real::OsEntropy;
 use farshore_core::id::{ChunkId, RepoId};
@@ -12,6 +14,17 @@ use farshore_core::retention_planner::Planner;
 use std::collections::BTreeSet;
 
 const DAY: u64 = 86_400_000;
+
+fn plan(
+    keys: &RepoKeys,
+    keep: &Keep,
+    snapshots: Vec<Snapshot>,
+    settings: &RepoSettings,
+    now_ms: u64,
+) -> Result<ForgetPlan> {
+    let saved = snapshots.into_iter().map(|one| Saved::new(one, Default::default(), &Dates::default()));
+    plan_selection(keys, keep, &SnapshotIndex::new(saved.collect()), &Selection::default(), settings, now_ms)
+}
 
 fn snapshot(n: u8, host: &str, tags: &[&str]) -> Snapshot {
     let committed_ms = 1_000 * DAY + u64::from(n) * DAY;

@@ -24,7 +24,7 @@ const REPORTED_MAX: usize = 50;
 
 /// Why the data read from a snapshot may not be the whole of its source.
 #[derive(Clone, Debug, Default)]
-pub struct Gaps(Vec<Remark>);
+pub(crate) struct Gaps(Vec<Remark>);
 
 impl Gaps {
     /// Examines what `select` takes of the absolute path `top`.
@@ -57,12 +57,12 @@ impl Gaps {
     }
 
     /// The gaps that the user has not accepted.
-    pub fn faults(&self) -> impl Iterator<Item = &Remark> {
+    pub(crate) fn faults(&self) -> impl Iterator<Item = &Remark> {
         self.0.iter().filter(|remark| remark.is_fault())
     }
 
     /// Sends all as notices, and returns the number of faults.
-    pub fn report(&self, progress: &dyn Progress) -> u64 {
+    pub(crate) fn report(&self, progress: &dyn Progress) -> u64 {
         for remark in self.0.iter().take(REPORTED_MAX) {
             progress.event(Event::Notice { text: &remark.to_string() });
         }

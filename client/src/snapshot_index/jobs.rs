@@ -62,19 +62,19 @@ pub(super) struct RecordedJob {
 }
 
 impl JobsRecord {
-    pub fn decode(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let record: JobsRecord = serde_json::from_slice(bytes).ok()?;
         Some(JobsRecord { all: toml::from_str::<JobsFile>(&record.text).ok()?.job, ..record })
     }
 
-    pub fn job(&self, id: &str) -> Option<&RecordedJob> {
+    pub(crate) fn job(&self, id: &str) -> Option<&RecordedJob> {
         self.all.iter().find(|job| job.has_id(id))
     }
 }
 
 impl RecordedJob {
     /// A table that was copied with its `id` goes by its name.
-    pub fn has_id(&self, id: &str) -> bool {
+    pub(crate) fn has_id(&self, id: &str) -> bool {
         self.name == id || self.id.as_deref() == Some(id)
     }
 
@@ -91,15 +91,15 @@ impl RecordedJob {
     }
 
     /// Whether a hook may create or mount its paths, so that they exist only while it runs.
-    pub fn prepares_paths(&self) -> bool {
+    pub(crate) fn prepares_paths(&self) -> bool {
         self.hooks.contains_key("before")
     }
 
-    pub fn is_dump(&self) -> bool {
+    pub(crate) fn is_dump(&self) -> bool {
         self.flags.iter().any(|flag| flag == "--stdin-from-command")
     }
 
-    pub fn excludes(&self) -> Vec<Pattern> {
+    pub(crate) fn excludes(&self) -> Vec<Pattern> {
         let parse = |text: &str| Pattern::parse_negatable(text.as_bytes(), Case::Kept).ok();
         self.values("--exclude", "-e").filter_map(parse).collect()
     }

@@ -44,7 +44,7 @@ pub(super) enum View {
 }
 
 impl View {
-    pub fn is_asked(self) -> bool {
+    pub(crate) fn is_asked(self) -> bool {
         matches!(self, View::Seen | View::Gap(_))
     }
 }
@@ -126,7 +126,7 @@ impl<'a> Layer<'a> {
     }
 
     /// Takes a path for a gap with this reason, or else for excluded, until [`Self::refute`].
-    pub fn presume(&mut self, path: &[u8], gap: Option<&'a str>) {
+    pub(crate) fn presume(&mut self, path: &[u8], gap: Option<&'a str>) {
         if self.view(path) == View::Seen {
             self.presumed.push(path.into());
             match gap {
@@ -136,7 +136,7 @@ impl<'a> Layer<'a> {
         }
     }
 
-    pub fn refute(&mut self, path: &[u8]) {
+    pub(crate) fn refute(&mut self, path: &[u8]) {
         self.gaps.0.remove(path);
         self.left_out.0.remove(path);
     }
@@ -146,7 +146,7 @@ impl<'a> Layer<'a> {
         self.compiled.get_or_init(|| [&self.patterns, &self.saved.scope.accepted].map(PatternList::new))
     }
 
-    pub fn view(&self, path: &[u8]) -> View {
+    pub(crate) fn view(&self, path: &[u8]) -> View {
         let Some(source) = self.sources.holder(path) else {
             return match self.cause(path) {
                 _ if self.leads_below(path) => View::Above,
@@ -163,34 +163,34 @@ impl<'a> Layer<'a> {
         self.cause(path).map_or(View::Seen, View::Gap)
     }
 
-    pub fn excludes_by_pattern(&self, path: &[u8]) -> bool {
+    pub(crate) fn excludes_by_pattern(&self, path: &[u8]) -> bool {
         self.sources.holder(path).is_some_and(|source| excludes_below(&self.compiled()[0], source, path))
     }
 
-    pub fn cause(&self, path: &[u8]) -> Option<Cause> {
+    pub(crate) fn cause(&self, path: &[u8]) -> Option<Cause> {
         self.gaps.holder(path)?;
         ancestors(path).filter_map(|dir| Some(self.gaps.0.get(dir)?.0)).max()
     }
 
     /// Whether its tree must not be used at this path.
-    pub fn is_void(&self, path: &[u8]) -> bool {
+    pub(crate) fn is_void(&self, path: &[u8]) -> bool {
         self.cause(path) >= Some(Cause::Unrestored)
     }
 
     /// Whether it may have a source below this path.
-    pub fn leads_below(&self, path: &[u8]) -> bool {
+    pub(crate) fn leads_below(&self, path: &[u8]) -> bool {
         self.sources.has_below(path) || self.summary.is_some_and(|dir| crate::paths::overlap(dir, path))
     }
 
-    pub fn may_exclude_below(&self, dir: &[u8]) -> bool {
+    pub(crate) fn may_exclude_below(&self, dir: &[u8]) -> bool {
         self.left_out.has_below(dir) || self.unlisted.overlaps(dir) || self.may_match_below(dir)
     }
 
-    pub fn may_match_below(&self, dir: &[u8]) -> bool {
+    pub(crate) fn may_match_below(&self, dir: &[u8]) -> bool {
         self.compiled()[0].may_match_within(&Vec::from_iter(names(dir)))
     }
 
-    pub fn has_same_rules_below(&self, other: &Layer, dir: &[u8]) -> bool {
+    pub(crate) fn has_same_rules_below(&self, other: &Layer, dir: &[u8]) -> bool {
         self.patterns == other.patterns
             && self.sources.holder(dir) == other.sources.holder(dir)
             && self.sources.below(dir).eq(other.sources.below(dir))
@@ -199,7 +199,7 @@ impl<'a> Layer<'a> {
     }
 
     /// Its gaps with their causes and reasons. One above its sources stands for those.
-    pub fn listed_gaps(&self) -> impl Iterator<Item = (&[u8], Cause, &str)> {
+    pub(crate) fn listed_gaps(&self) -> impl Iterator<Item = (&[u8], Cause, &str)> {
         self.gaps.0.iter().flat_map(|(path, (cause, why))| {
             let is_above = self.view(path) == View::Above && self.summary.is_none();
             let paths = if is_above { self.sources.below(path).collect() } else { vec![&path[..]] };
@@ -208,7 +208,7 @@ impl<'a> Layer<'a> {
     }
 
     /// Whether the user allows this path to be unreadable or changing.
-    pub fn accepts(&self, path: &[u8]) -> bool {
+    pub(crate) fn accepts(&self, path: &[u8]) -> bool {
         let accepts_all = || self.saved.info().tags.iter().any(|tag| tag == ACCEPTED_TAG);
         let accepted = &self.compiled()[1];
         if accepted.is_empty() { accepts_all() } else { accepted.matches(&Vec::from_iter(names(path))) }

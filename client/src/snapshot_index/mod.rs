@@ -51,7 +51,7 @@ mod remarks;
 mod stack;
 mod state;
 
-pub use gaps::Gaps;
+pub(crate) use gaps::Gaps;
 pub use jobs::HomeMove;
 pub use layer::Role;
 pub(crate) use layer::excludes_below;

@@ -168,7 +168,7 @@ impl<'a> Choice<'a> {
     }
 
     /// Whether the series ask for other paths below `dir` than this layer looked at.
-    pub fn has_other_rules(&self, layer: &Layer, dir: &[u8]) -> bool {
+    pub(crate) fn has_other_rules(&self, layer: &Layer, dir: &[u8]) -> bool {
         let narrows = |head: &&Layer| {
             (head.age < layer.age || layer.role == Role::Earlier)
                 && head.may_exclude_below(dir)

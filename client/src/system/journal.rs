@@ -48,23 +48,23 @@ impl Journal {
         Ok(Journal { runner: Runner::new(file), name })
     }
 
-    pub fn runner(&self) -> &Runner {
+    pub(crate) fn runner(&self) -> &Runner {
         &self.runner
     }
 
-    pub fn append(&self, record: &Record) -> io::Result<()> {
+    pub(crate) fn append(&self, record: &Record) -> io::Result<()> {
         (&self.runner.journal).write_all((serde_json::to_string(record)? + "\n").as_bytes())?;
         self.runner.journal.sync_all()
     }
 
     /// Creates a mount point that only root can reach.
-    pub fn mount_point(&self, name: &str) -> io::Result<PathBuf> {
+    pub(crate) fn mount_point(&self, name: &str) -> io::Result<PathBuf> {
         let point = Path::new(MOUNTS).join(&self.name).join(name);
         create_private(&point).map(|()| point)
     }
 
     /// Removes the mounts, the snapshots, and last the journal.
-    pub fn undo(&self, progress: &dyn Progress) {
+    pub(crate) fn undo(&self, progress: &dyn Progress) {
         if let Err(error) = self.try_undo() {
             let text =
                 &format!("a file system snapshot is left, which the next backup will try to remove: {error}");

@@ -24,11 +24,11 @@ pub(super) struct Volume {
 }
 
 impl Volume {
-    pub fn holds(&self, mount: &MountEntry) -> bool {
+    pub(crate) fn holds(&self, mount: &MountEntry) -> bool {
         mount.device == format!("{}:{}", self.lv_kernel_major, self.lv_kernel_minor)
     }
 
-    pub fn is_thin(&self) -> bool {
+    fn is_thin(&self) -> bool {
         self.lv_attr.starts_with('V')
     }
 }

@@ -43,7 +43,7 @@ pub(crate) struct System {
 
 impl System {
     /// Also tells `source` of the mounts and the snapshots.
-    pub async fn prepare(
+    pub(crate) async fn prepare(
         host: &Host,
         source: Arc<RealSource>,
         sources: Sources,
@@ -82,11 +82,11 @@ impl System {
         waiting(&*host.compute, prepare).await
     }
 
-    pub fn live(&self) -> MutexGuard<'_, Vec<Vec<u8>>> {
+    pub(crate) fn live(&self) -> MutexGuard<'_, Vec<Vec<u8>>> {
         self.live.lock().expect("lock poisoned")
     }
 
-    pub fn describe_live(&self) -> Option<String> {
+    pub(crate) fn describe_live(&self) -> Option<String> {
         let paths = name_some(self.live().iter().map(|path| String::from_utf8_lossy(path)))?;
         Some(format!(
             "read live, because no file system snapshot is possible: {paths}; give it to --exclude or --accept"
@@ -94,7 +94,7 @@ impl System {
     }
 
     /// Fails if a snapshot has not lasted, so that what was read from it may be wrong.
-    pub async fn verify(&self, host: &Host) -> Result<()> {
+    pub(crate) async fn verify(&self, host: &Host) -> Result<()> {
         let Some(snapshots) = self.snapshots.clone() else { return Ok(()) };
         waiting(&*host.compute, move || snapshots.verify())
             .await
@@ -102,7 +102,7 @@ impl System {
     }
 
     /// Removes the snapshots without blocking the runtime.
-    pub async fn release(self, host: &Host) {
+    pub(crate) async fn release(self, host: &Host) {
         if let Some(snapshots) = self.snapshots {
             waiting(&*host.compute, move || drop(snapshots)).await;
         }

@@ -66,7 +66,7 @@ impl MountPlan {
     }
 
     /// The fate of a mount point or a subvolume; `None` outside the sources.
-    pub fn fate(&self, path: &Path, is_boundary: bool) -> Option<Fate> {
+    pub(crate) fn fate(&self, path: &Path, is_boundary: bool) -> Option<Fate> {
         let (root, recorded) = self.locate(path)?;
         let outer =
             path.ancestors().take_while(|dir| *dir != root).skip(1).find_map(|dir| self.fates.get(dir));
@@ -93,17 +93,17 @@ impl MountPlan {
         Some(point.ancestors().take_while(|dir| dir.starts_with(root)).any(|dir| device(dir) != Some(own)))
     }
 
-    pub fn recorded(&self, path: &Path) -> Option<Vec<u8>> {
+    pub(crate) fn recorded(&self, path: &Path) -> Option<Vec<u8>> {
         Some(self.locate(path)?.1)
     }
 
-    pub fn is_accepted(&self, path: &Path) -> bool {
+    pub(crate) fn is_accepted(&self, path: &Path) -> bool {
         self.locate(path)
             .is_some_and(|(_, path)| self.sources.accepted.matches(&Vec::from_iter(names(&path))))
     }
 
     /// The paths at which the backup enters a mount.
-    pub fn regions(&self) -> impl Iterator<Item = &Path> {
+    pub(crate) fn regions(&self) -> impl Iterator<Item = &Path> {
         let inner = self
             .fates
             .iter()
@@ -112,7 +112,7 @@ impl MountPlan {
     }
 
     /// The mounts that a user would know of.
-    pub fn notable(&self) -> impl Iterator<Item = (&MountEntry, Fate)> {
+    pub(crate) fn notable(&self) -> impl Iterator<Item = (&MountEntry, Fate)> {
         let all = self.fates.iter().filter_map(|(point, fate)| Some((self.table.at(point)?, *fate)));
         all.filter(|(mount, fate)| match fate {
             Fate::Kernel => true,
@@ -122,7 +122,7 @@ impl MountPlan {
     }
 
     /// Their paths are the recorded ones.
-    pub fn skipped_disks(&self) -> Vec<Vec<u8>> {
+    pub(crate) fn skipped_disks(&self) -> Vec<Vec<u8>> {
         let skipped = self
             .notable()
             .filter(|(mount, fate)| matches!(fate, Fate::Beyond | Fate::BelowKernel) && mount.is_local());

@@ -282,7 +282,7 @@ impl Snapshots {
     }
 
     /// The files of a snapshot that was removed or unmounted would look like deleted ones.
-    pub fn verify(&self) -> io::Result<()> {
+    pub(crate) fn verify(&self) -> io::Result<()> {
         let volumes =
             if self.volumes().next().is_some() { lvm::volumes(self.journal.runner())? } else { Vec::new() };
         for Snapshot { region, dir, volume, device, .. } in &self.all {

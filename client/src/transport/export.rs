@@ -11,7 +11,7 @@ use farshore_proto::wire;
 use std::time::Duration;
 
 /// Sends the request to the leader named in `status`.
-pub async fn export(peers: &Peers, status: &ClusterStatus) -> Result<wire::ExportCatalogueReply> {
+pub(crate) async fn export(peers: &Peers, status: &ClusterStatus) -> Result<wire::ExportCatalogueReply> {
     let no_leader =
         || Error::NoQuorum { tried: Vec::new(), last: "no leader is known; try again in a moment".into() };
     let leader = status.leader.filter(|_| !status.stale).ok_or_else(no_leader)?;

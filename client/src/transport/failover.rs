@@ -51,8 +51,11 @@ pub struct FailoverConnection {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Timeout {
     Short,
+    /// For looking up hundreds of rows.
     Rows,
+    /// As `Rows`, but a second node is asked too if the first is late.
     HedgedRows,
+    /// For a full scan of the catalogue, which would otherwise restart on each node and never finish.
     Scan,
 }
 
@@ -153,7 +156,7 @@ impl FailoverConnection {
 
     /// Adds a topology's nodes, so that the connection survives the loss of all profile endpoints,
     /// and skips learned addresses that it no longer lists. An excluded node is not added.
-    pub fn learn(&self, topology: &Topology) {
+    pub(crate) fn learn(&self, topology: &Topology) {
         if let Some((_, others)) = &*self.kept() {
             others.learn(topology);
         }
@@ -174,43 +177,6 @@ impl FailoverConnection {
     /// The addresses in the last topology.
     pub(crate) fn listed(&self) -> Vec<String> {
         self.ring().listed.clone()
-    }
-
-    /// Makes one call with failover. Tries the next node immediately and backs off after each full
-    /// round. Cancel-safe.
-    ///
-    /// Until the first answer, attempts are staggered in parallel as in RFC 8305, so an unreachable
-    /// region does not cost a timeout.
-    pub async fn call<T, F>(&self, ask: impl Fn(Channel) -> F) -> Result<T, Failure>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
-        self.call_with_timeout(Timeout::Short, ask).await
-    }
-
-    /// Like [`Self::call`], with a timeout for a full catalogue scan. With the normal timeout, the
-    /// scan would restart on each node and never finish.
-    pub async fn call_long<T, F>(&self, ask: impl Fn(Channel) -> F) -> Result<T, Failure>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
-        self.call_with_timeout(Timeout::Scan, ask).await
-    }
-
-    /// Like [`Self::call`], with a timeout for looking up hundreds of rows.
-    pub async fn call_patiently<T, F>(&self, ask: impl Fn(Channel) -> F) -> Result<T, Failure>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
-        self.call_with_timeout(Timeout::Rows, ask).await
-    }
-
-    /// Like [`Self::call_patiently`], but a second node is asked too if the first is late.
-    pub async fn call_hedged<T, F>(&self, ask: impl Fn(Channel) -> F) -> Result<T, Failure>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
-        self.call_with_timeout(Timeout::HedgedRows, ask).await
     }
 
     /// Asks all other endpoints at once, and those at these `addresses`. Stays with the first that has an answer.
@@ -238,10 +204,15 @@ impl FailoverConnection {
     }
 
     /// The channel to the node that the next call will try first.
-    pub fn channel(&self) -> Channel {
+    pub(crate) fn channel(&self) -> Channel {
         self.current().2
     }
 
+    /// Makes one call with failover. Tries the next node immediately and backs off after each full
+    /// round. Cancel-safe.
+    ///
+    /// Until the first answer, attempts are staggered in parallel as in RFC 8305, so an unreachable
+    /// region does not cost a timeout.
     pub(super) async fn call_with_timeout<T, F>(
         &self,
         timeout: Timeout,
@@ -550,7 +521,7 @@ mod tests {
         calls: &AtomicUsize,
         answer: impl Fn(&str) -> Result<u8, Status>,
     ) -> Result<u8, Failure> {
-        c.call(|_| {
+        c.call_with_timeout(Timeout::Short, |_| {
             calls.fetch_add(1, Ordering::Relaxed);
             let answer = answer(&c.current().1).map(Response::new);
             async move { answer }
@@ -579,8 +550,9 @@ mod tests {
         let began = Instant::now();
         let elapsed = || began.elapsed().as_secs() / 60;
         let failure = || Status::from_error(Box::new(tonic::ConnectError(Box::new(io::Error::from(kind)))));
-        let called =
-            c.call(|_| async { (elapsed() >= minutes).then(|| Response::new(())).ok_or_else(failure) });
+        let called = c.call_with_timeout(Timeout::Short, |_| async {
+            (elapsed() >= minutes).then(|| Response::new(())).ok_or_else(failure)
+        });
         (called.await.is_ok(), elapsed())
     }
 
@@ -604,7 +576,7 @@ mod tests {
         let silent = AtomicUsize::new(0);
         // The first two never answer.
         let first_to_answer = || async {
-            c.call(|_| {
+            c.call_with_timeout(Timeout::Short, |_| {
                 let addr = c.current().1;
                 silent.fetch_add(usize::from(addr != "c:1"), Ordering::Relaxed);
                 async move {
@@ -629,7 +601,7 @@ mod tests {
         let began = tokio::time::Instant::now();
         // Only the second answers. If each call advanced the ring, it would be tried last.
         let call = || {
-            c.call(|_| {
+            c.call_with_timeout(Timeout::Short, |_| {
                 let addr = c.current().1;
                 async move {
                     if addr != "b:1" {
@@ -650,7 +622,7 @@ mod tests {
         let c = connection(&["a:1", "b:1"]);
         let calls = AtomicUsize::new(0);
         c.ring().endpoints[1].gone = true;
-        let slow = c.call(|_| {
+        let slow = c.call_with_timeout(Timeout::Short, |_| {
             calls.fetch_add(1, Ordering::Relaxed);
             async {
                 tokio::time::sleep(Duration::from_millis(2 * CONTACT_STEP_MS)).await;
@@ -687,7 +659,7 @@ mod tests {
         let c = connection(&["a:1", "b:1"]);
         let calls = AtomicUsize::new(0);
         ask(&c, &calls, |_| Ok(1)).await.unwrap();
-        let looked = c.call_long(|_| {
+        let looked = c.call_with_timeout(Timeout::Scan, |_| {
             calls.fetch_add(1, Ordering::Relaxed);
             async {
                 tokio::time::sleep(Duration::from_millis(SCAN_CALL_MS - 1)).await;
@@ -696,7 +668,7 @@ mod tests {
         });
         assert_eq!((looked.await.unwrap(), calls.load(Ordering::Relaxed)), (7, 2), "it was asked once");
         // Locating many chunks on a hard disk can exceed the normal timeout on every node.
-        let found = c.call_patiently(|_| async {
+        let found = c.call_with_timeout(Timeout::Rows, |_| async {
             tokio::time::sleep(Duration::from_millis(ROWS_CALL_MS - 1)).await;
             Ok(Response::new(8))
         });
@@ -709,7 +681,7 @@ mod tests {
         let calls = AtomicUsize::new(0);
         ask(&c, &calls, |_| Ok(1)).await.unwrap();
         let began = Instant::now();
-        let found = c.call_hedged(|_| {
+        let found = c.call_with_timeout(Timeout::HedgedRows, |_| {
             let addr = c.current().1;
             async move {
                 match addr.as_str() {

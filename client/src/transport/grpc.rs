@@ -652,7 +652,7 @@ fn jobs_of(jobs: Vec<wire::LateJob>) -> Result<Vec<LateJob>, ApiError> {
 }
 
 /// Converts a status reply.
-pub fn status_of(reply: wire::StatusReply) -> Result<ClusterStatus, ApiError> {
+fn status_of(reply: wire::StatusReply) -> Result<ClusterStatus, ApiError> {
     let repair = reply.repair.unwrap_or_default();
     Ok(ClusterStatus {
         cluster: ClusterId::from_slice(&reply.cluster)?,

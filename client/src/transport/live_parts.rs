@@ -23,7 +23,7 @@ impl Default for PartSizes {
 }
 
 /// Splits an encoded live set into one encoded part for each range that has a member.
-pub fn split(live: &[u8], ordinals: u64) -> Result<Vec<Bytes>> {
+pub(crate) fn split(live: &[u8], ordinals: u64) -> Result<Vec<Bytes>> {
     let invalid = |e| Error::Invalid(format!("the live set is not a bitmap: {e}"));
     let set = RoaringTreemap::deserialize_from(live).map_err(invalid)?;
     let mut members = set.iter();

@@ -40,7 +40,7 @@ pub struct NamedShard {
 }
 
 /// Scrubs these nodes concurrently and waits for all of them.
-pub async fn scrub(peers: &Peers, nodes: &[NodeId]) -> ScrubResult {
+pub(crate) async fn scrub(peers: &Peers, nodes: &[NodeId]) -> ScrubResult {
     let runs = nodes.iter().map(|node| async move { (*node, scrub_one(peers, *node).await) });
     let mut sum = ScrubResult::default();
     for (node, result) in futures_util::future::join_all(runs).await {

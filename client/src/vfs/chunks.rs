@@ -24,7 +24,7 @@ type Fetched = std::result::Result<Bytes, Arc<Error>>;
 type Pending = watch::Receiver<Option<Fetched>>;
 
 /// Reads chunks through a bounded cache.
-pub struct ChunkCache {
+pub(crate) struct ChunkCache {
     reader: Arc<ChunkReader>,
     trees: Arc<dyn ChunkSource>,
     state: Arc<Mutex<State>>,
@@ -42,12 +42,12 @@ struct State {
 
 impl ChunkCache {
     /// Creates an empty cache that reads trees through `trees` and file data through `reader`.
-    pub fn new(reader: Arc<ChunkReader>, trees: Arc<dyn ChunkSource>) -> Self {
+    pub(crate) fn new(reader: Arc<ChunkReader>, trees: Arc<dyn ChunkSource>) -> Self {
         ChunkCache { reader, trees, state: Arc::default() }
     }
 
     /// Reads `range` of a file of length `size`, and reads ahead up to offset `to`.
-    pub async fn read(
+    pub(crate) async fn read(
         self: &Arc<Self>,
         content: &Content,
         size: u64,
@@ -110,7 +110,7 @@ impl ChunkCache {
 
     /// Returns the cached bytes and the number of chunks in flight.
     #[cfg(test)]
-    pub fn filled(&self) -> (usize, usize) {
+    pub(crate) fn filled(&self) -> (usize, usize) {
         let state = self.state();
         (state.bytes, state.pending.len())
     }

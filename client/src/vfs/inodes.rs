@@ -15,7 +15,7 @@ pub const ROOT: u64 = 1;
 
 /// The kind of an inode.
 #[derive(Clone, Debug)]
-pub enum InodeKind {
+pub(crate) enum InodeKind {
     /// A virtual directory above the snapshots.
     VirtualDir(RelPath),
     /// A symlink to the newest snapshot in the same directory.
@@ -28,7 +28,7 @@ pub enum InodeKind {
 
 /// An inode.
 #[derive(Clone, Debug)]
-pub struct Inode {
+pub(crate) struct Inode {
     /// Inode number; assigned at the first reference.
     pub ino: u64,
     /// The directory it was found in.
@@ -52,7 +52,7 @@ impl Inode {
     }
 
     /// Creates a virtual directory, a `latest` link or a snapshot's root.
-    pub fn above(parent: &Inode, name: &[u8], kind: InodeKind) -> Self {
+    pub(crate) fn above(parent: &Inode, name: &[u8], kind: InodeKind) -> Self {
         let key = match &kind {
             // A name can later refer to another snapshot, which needs different inodes.
             InodeKind::Snapshot(snapshot) => checksum(&[snapshot.id.as_bytes(), &parent.key, name]),
@@ -62,7 +62,7 @@ impl Inode {
     }
 
     /// Creates the inode for an entry of this directory. Hard links share one inode.
-    pub fn entry(&self, entry: Entry) -> Inode {
+    pub(crate) fn entry(&self, entry: Entry) -> Inode {
         let key = if may_have_links(&entry.meta, &entry.node) {
             let dev = entry.meta.dev.to_le_bytes();
             let ino = entry.meta.ino.to_le_bytes();
@@ -76,7 +76,7 @@ impl Inode {
 }
 
 /// The inodes that are currently referenced.
-pub struct Inodes {
+pub(crate) struct Inodes {
     by_number: BTreeMap<u64, (Arc<Inode>, u64)>,
 }
 
@@ -89,12 +89,12 @@ impl Default for Inodes {
 
 impl Inodes {
     /// Returns the inode with this number.
-    pub fn get(&self, ino: u64) -> Option<Arc<Inode>> {
+    pub(crate) fn get(&self, ino: u64) -> Option<Arc<Inode>> {
         self.by_number.get(&ino).map(|(inode, _)| inode.clone())
     }
 
     /// Returns an inode's number, whether or not it is referenced.
-    pub fn number(&self, inode: &Inode) -> u64 {
+    pub(crate) fn number(&self, inode: &Inode) -> u64 {
         let (first, _) = inode.key.split_first_chunk::<8>().expect("sixteen bytes begin with eight");
         // The kernel treats inode 0 as invalid.
         let mut number = u64::from_le_bytes(*first).max(ROOT + 1);
@@ -105,7 +105,7 @@ impl Inodes {
     }
 
     /// Adds a reference.
-    pub fn refer(&mut self, mut inode: Inode) -> Arc<Inode> {
+    pub(crate) fn refer(&mut self, mut inode: Inode) -> Arc<Inode> {
         inode.ino = self.number(&inode);
         let (known, references) =
             self.by_number.entry(inode.ino).or_insert_with(|| (Arc::new(inode.clone()), 0));
@@ -118,7 +118,7 @@ impl Inodes {
     }
 
     /// Drops references, and removes the inode when none remain.
-    pub fn forget(&mut self, ino: u64, references: u64) {
+    pub(crate) fn forget(&mut self, ino: u64, references: u64) {
         if ino == ROOT {
             return;
         }
@@ -132,7 +132,7 @@ impl Inodes {
 
     /// Returns the numbers of all referenced inodes.
     #[cfg(test)]
-    pub fn numbers(&self) -> impl Iterator<Item = u64> {
+    pub(crate) fn numbers(&self) -> impl Iterator<Item = u64> {
         self.by_number.keys().copied()
     }
 }

@@ -43,7 +43,7 @@ pub(super) struct Bitmap {
 
 impl BlockNode {
     /// Whether a bitmap survives a restart of QEMU. Only version 3 of qcow2 stores them.
-    pub fn stores_bitmaps(&self) -> bool {
+    pub(crate) fn stores_bitmaps(&self) -> bool {
         let format = &self.image.format_specific;
         !self.ro && format["type"] == "qcow2" && format["data"]["compat"] == "1.1"
     }

@@ -96,7 +96,7 @@ fn node_name(role: &str, number: usize) -> String {
 
 impl Fleecing<'_> {
     /// Does all that can be done before the guest is frozen.
-    pub async fn prepare(&self) -> Result<(Vec<Disk>, Vec<Scratch>)> {
+    pub(crate) async fn prepare(&self) -> Result<(Vec<Disk>, Vec<Scratch>)> {
         let socket = self.start_server().await?;
         let mut disks = Vec::new();
         let mut files = Vec::new();
@@ -116,7 +116,11 @@ impl Fleecing<'_> {
 
     /// Runs `work`, which starts the jobs, and then removes them. A watchdog cancels them at once if the
     /// scratch space runs short, or if this future or process ends early.
-    pub async fn guarded<T>(&self, files: Vec<Scratch>, work: impl Future<Output = Result<T>>) -> Result<T> {
+    pub(crate) async fn guarded<T>(
+        &self,
+        files: Vec<Scratch>,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
         let cancel = |number| json!({"execute": "job-cancel", "arguments": {"id": self.object_id(number)}});
         let mut watchdog =
             watchdog::start(self.qmp.socket().await?, &Vec::from_iter((0..files.len()).map(cancel)))?;
@@ -142,7 +146,7 @@ impl Fleecing<'_> {
 
     /// Starts the new bitmaps and the jobs of all disks at one instant. The old bitmaps are copied and
     /// keep recording, so they stay right if this backup fails.
-    pub async fn freeze(&self) -> Result<()> {
+    pub(crate) async fn freeze(&self) -> Result<()> {
         let mut actions = Vec::new();
         let mut add = |kind: &str, data: Value| actions.push(json!({"type": kind, "data": data}));
         for (number, drive) in self.drives.iter().enumerate() {
@@ -170,7 +174,7 @@ impl Fleecing<'_> {
         self.qmp.execute("transaction", json!({"actions": actions})).await
     }
 
-    pub async fn export(&self) -> Result<()> {
+    pub(crate) async fn export(&self) -> Result<()> {
         for (number, drive) in self.drives.iter().enumerate() {
             let id = self.object_id(number);
             let view = node_name("view", number);
@@ -182,7 +186,7 @@ impl Fleecing<'_> {
     }
 
     /// Removes the view, and either the old bitmaps or the new ones.
-    pub async fn finish(&self, is_saved: bool) -> Result<()> {
+    pub(crate) async fn finish(&self, is_saved: bool) -> Result<()> {
         clean_up(&self.qmp, self.machine).await?;
         for node in nodes(&self.qmp)
             .await?

@@ -38,7 +38,7 @@ impl Qmp {
     }
 
     /// Connects to a monitor.
-    pub async fn connect(socket: &Path) -> Result<Self> {
+    pub(crate) async fn connect(socket: &Path) -> Result<Self> {
         let peer = format!("QEMU at {}", socket.display());
         let greeted = async {
             let mut qmp = Qmp::new(UnixStream::connect(socket).await?, peer.clone())?;
@@ -53,22 +53,22 @@ impl Qmp {
         qmp.execute("qmp_capabilities", json!({})).await.map(|()| qmp)
     }
 
-    pub async fn execute(&self, command: &str, arguments: Value) -> Result<()> {
+    pub(crate) async fn execute(&self, command: &str, arguments: Value) -> Result<()> {
         self.query::<IgnoredAny>(command, arguments).await.map(drop)
     }
 
-    pub async fn query<T: DeserializeOwned>(&self, command: &str, arguments: Value) -> Result<T> {
+    pub(crate) async fn query<T: DeserializeOwned>(&self, command: &str, arguments: Value) -> Result<T> {
         self.query_with_file(command, arguments, None).await
     }
 
     /// Another handle of the connection.
-    pub async fn socket(&self) -> Result<OwnedFd> {
+    pub(crate) async fn socket(&self) -> Result<OwnedFd> {
         let copy = self.stream.lock().await.0.get_ref().as_fd().try_clone_to_owned();
         copy.map_err(|error| Error::local(&self.peer, error))
     }
 
     /// Passes an open file along, which QEMU can use whatever its user and root directory are.
-    pub async fn query_with_file<T: DeserializeOwned>(
+    pub(crate) async fn query_with_file<T: DeserializeOwned>(
         &self,
         command: &str,
         arguments: Value,

@@ -15,28 +15,28 @@ const ATTRIBUTES: &[u8] = b"user.windows.attributes";
 /// That with the time of creation, as a `FILETIME` of eight bytes.
 const CREATED: &[u8] = b"user.windows.created";
 /// The attributes that a program can set.
-pub const KEPT: u32 = FILE_ATTRIBUTE_READONLY
+pub(crate) const KEPT: u32 = FILE_ATTRIBUTE_READONLY
     | FILE_ATTRIBUTE_HIDDEN
     | FILE_ATTRIBUTE_SYSTEM
     | FILE_ATTRIBUTE_ARCHIVE
     | FILE_ATTRIBUTE_NOT_CONTENT_INDEXED;
 /// Access lists are not saved, so a restore on Linux opens nothing to other users. A link to a directory has this
 /// mode too.
-pub const DIR_MODE: u32 = 0o700;
+pub(crate) const DIR_MODE: u32 = 0o700;
 
 /// Whether a stored path only leads to drives or shares.
-pub fn is_above_volumes(path: &[u8]) -> bool {
+pub(crate) fn is_above_volumes(path: &[u8]) -> bool {
     matches!(path, b"/" | b"/UNC") || path.strip_prefix(b"/UNC/").is_some_and(|rest| !rest.contains(&b'/'))
 }
 
 /// The verbatim form of a stored path.
-pub fn locate(path: &[u8]) -> io::Result<PathBuf> {
+pub(crate) fn locate(path: &[u8]) -> io::Result<PathBuf> {
     let local = Some(os::local_path(path)).filter(|local| local.is_absolute());
     win32::verbatim(&local.ok_or_else(|| io::Error::other("it is on no drive or share of Windows"))?)
 }
 
 /// Fails for a file whose data would first be downloaded.
-pub fn refuse_placeholder(attributes: u32) -> io::Result<()> {
+pub(crate) fn refuse_placeholder(attributes: u32) -> io::Result<()> {
     match attributes
         & (FILE_ATTRIBUTE_OFFLINE | FILE_ATTRIBUTE_RECALL_ON_DATA_ACCESS | FILE_ATTRIBUTE_RECALL_ON_OPEN)
     {
@@ -46,7 +46,7 @@ pub fn refuse_placeholder(attributes: u32) -> io::Result<()> {
 }
 
 /// Opens a regular file. A deduplicated or compressed one is a reparse point too, which must be followed.
-pub fn open_regular(path: &Path) -> io::Result<File> {
+pub(crate) fn open_regular(path: &Path) -> io::Result<File> {
     let probe = win32::open_attributes(path, 0, false)?;
     let found = probe.metadata()?;
     if !found.is_file() {
@@ -72,7 +72,7 @@ fn to_ticks(time: FileTime) -> Option<i64> {
     whole.checked_add((time.nanos / 100).into()).filter(|ticks| *ticks > 0)
 }
 
-pub fn read_meta(file: &File) -> io::Result<Meta> {
+pub(crate) fn read_meta(file: &File) -> io::Result<Meta> {
     let info = win32::basic_info(file)?;
     let [dev, ino, nlink] = win32::identity(file)?;
     let has = |attribute: u32| info.FileAttributes & attribute != 0;
@@ -94,7 +94,7 @@ pub fn read_meta(file: &File) -> io::Result<Meta> {
 }
 
 /// What to set on an entry that has the `present` attributes. A time that Windows cannot have is 0.
-pub fn to_basic_info(meta: &Meta, present: u32) -> FILE_BASIC_INFO {
+pub(crate) fn to_basic_info(meta: &Meta, present: u32) -> FILE_BASIC_INFO {
     let is_read_only = meta.mode & 0o222 == 0 && present & FILE_ATTRIBUTE_DIRECTORY == 0;
     let of_mode = present & !FILE_ATTRIBUTE_READONLY | if is_read_only { FILE_ATTRIBUTE_READONLY } else { 0 };
     let kept = value(meta, ATTRIBUTES).map_or(of_mode, u32::from_le_bytes) & KEPT;
@@ -115,7 +115,7 @@ fn value<const N: usize>(meta: &Meta, name: &[u8]) -> Option<[u8; N]> {
 }
 
 /// Lists a directory in sorted order, following links.
-pub fn list_names(dir: &Path) -> io::Result<Vec<Vec<u8>>> {
+pub(crate) fn list_names(dir: &Path) -> io::Result<Vec<Vec<u8>>> {
     let names = dir.read_dir()?.map(|entry| Ok(entry?.file_name().into_encoded_bytes()));
     let mut names: Vec<_> = names.collect::<io::Result<_>>()?;
     names.sort_unstable();
@@ -123,23 +123,23 @@ pub fn list_names(dir: &Path) -> io::Result<Vec<Vec<u8>>> {
 }
 
 /// Other paths lose the dots and spaces at the end of a name.
-pub fn exact_dir(dir: std::path::PathBuf) -> std::path::PathBuf {
+pub(crate) fn exact_dir(dir: std::path::PathBuf) -> std::path::PathBuf {
     win32::verbatim(&dir).unwrap_or(dir)
 }
 
 /// One that is a link, or only in the cloud, proves nothing.
-pub fn open_marker(path: &Path) -> io::Result<File> {
+pub(crate) fn open_marker(path: &Path) -> io::Result<File> {
     open_regular(path).map_err(|error| match error.raw_os_error() {
         None => ErrorKind::NotFound.into(),
         Some(_) => error,
     })
 }
 
-pub fn is_invisible(error: &io::Error) -> bool {
+pub(crate) fn is_invisible(error: &io::Error) -> bool {
     use ErrorKind::{InvalidFilename, NotADirectory, NotFound, PermissionDenied};
     matches!(error.kind(), InvalidFilename | NotADirectory | NotFound | PermissionDenied)
 }
 
-pub fn mount_id(path: &Path) -> Option<u64> {
+pub(crate) fn mount_id(path: &Path) -> Option<u64> {
     Some(os::file_id(path).ok()?.0)
 }

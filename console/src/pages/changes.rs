@@ -11,7 +11,7 @@ use farshore_client::list::pick;
 use farshore_client::{Repository, Snapshot};
 use maud::{Markup, html};
 
-pub async fn page(console: &Console, query: &Query) -> Result<Page> {
+pub(crate) async fn page(console: &Console, query: &Query) -> Result<Page> {
     let all = console.snapshots().await?;
     let Some(latest) = all.last() else {
         return Ok(Page::new("changes", "Changes", html! { h1 { "Changes" } (no_snapshots()) }));

@@ -23,7 +23,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'_');
 
-pub async fn start(console: &Console, query: &Query) -> Result<Response> {
+pub(crate) async fn start(console: &Console, query: &Query) -> Result<Response> {
     let at = Location::resolve(console, query).await?;
     let path = at.path();
     let name = file_name(at.path());

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-pub async fn page(console: &Console, query: &Query) -> Result<Page> {
+pub(crate) async fn page(console: &Console, query: &Query) -> Result<Page> {
     let snapshots = console.snapshots().await?;
     if snapshots.is_empty() {
         return Ok(Page::new("drills", "Drills", html! { h1 { "Drills" } (no_snapshots()) }));
@@ -64,7 +64,7 @@ fn loss_menu(nodes: &[NodeRecord], has_stores: bool) -> Markup {
     }
 }
 
-pub async fn start(console: &Console, form: &Query) -> Result<Link> {
+pub(crate) async fn start(console: &Console, form: &Query) -> Result<Link> {
     let began = Instant::now();
     let repository = console.repository().await?.clone();
     let gone = outage::selection(&Query::parse(form.bytes("lose")));

@@ -20,7 +20,7 @@ use maud::{Markup, html};
 
 const GAPS_SHOWN_MAX: usize = 10;
 
-pub async fn page(console: &Console, query: &Query) -> Result<Page> {
+pub(crate) async fn page(console: &Console, query: &Query) -> Result<Page> {
     if !query.has("snapshot") && console.snapshots().await?.is_empty() {
         return Ok(Page::new("files", "Files", html! { h1 { "Files" } (no_snapshots()) }));
     }
@@ -58,7 +58,7 @@ fn toolbar(at: &Location) -> Markup {
     }
 }
 
-pub fn search_form(at: &Location, query: &Query) -> Markup {
+pub(crate) fn search_form(at: &Location, query: &Query) -> Markup {
     let fields = html! {
         input #search type="search" name="text" value=(query.text("text")) required
             placeholder="Find a name, or *.pdf" aria-label="Search for a name";
@@ -96,7 +96,7 @@ async fn directory(at: &Location<'_>, pager: Pager) -> Result<Markup> {
 }
 
 /// A table of entries, each with its snapshot and the label to show.
-pub fn table<'a>(
+pub(crate) fn table<'a>(
     rows: impl Iterator<Item = (&'a Snapshot, &'a ListedEntry, &'a [u8])>,
     are_choices: bool,
 ) -> Markup {

@@ -20,7 +20,7 @@ use farshore_sdk::health::{Code, Finding, Severity, Subject};
 use farshore_sdk::up::state::State;
 use maud::{Markup, html};
 
-pub fn card(console: &Console, all: &Assessment, filter: &Filter) -> Markup {
+pub(crate) fn card(console: &Console, all: &Assessment, filter: &Filter) -> Markup {
     let state = store_form::state(console).ok();
     let findings = all.shown_findings(filter);
     html! {
@@ -157,16 +157,16 @@ fn of_stores(finding: &Finding, state: &State) -> Option<Markup> {
     })
 }
 
-pub fn maintain(console: &Console) -> Result<Link> {
+pub(crate) fn maintain(console: &Console) -> Result<Link> {
     start(console, Command::new("Checking and repairing the stores", &["maintain"]))
 }
 
-pub fn finish_setup(console: &Console) -> Result<Link> {
+pub(crate) fn finish_setup(console: &Console) -> Result<Link> {
     store_form::state(console)?;
     start(console, Command::new("Finishing the last change", &["setup"]).stores(Vec::new(), Keys::default()))
 }
 
-pub fn install_timer(console: &Console, form: &Query) -> Result<Link> {
+pub(crate) fn install_timer(console: &Console, form: &Query) -> Result<Link> {
     start(
         console,
         Command::new(
@@ -177,7 +177,7 @@ pub fn install_timer(console: &Console, form: &Query) -> Result<Link> {
     )
 }
 
-pub fn identify(console: &Console, form: &Query) -> Result<Link> {
+pub(crate) fn identify(console: &Console, form: &Query) -> Result<Link> {
     let identity = Identity::read(&JobsFile::read(None)?.config.state);
     let former = identity
         .as_ref()

@@ -23,7 +23,7 @@ const REFRESH_MS: u32 = 1_000;
 const STRIP_RUNS: usize = 30;
 const START_POLL: Duration = Duration::from_millis(50);
 
-pub fn page(console: &Console, query: &Query) -> Result<Page> {
+pub(crate) fn page(console: &Console, query: &Query) -> Result<Page> {
     let config = JobsFile::read(None)?.config;
     let job = config.job(&query.text("job"))?;
     let view = JobView::new(&config, job, &console.global);
@@ -135,7 +135,7 @@ fn runs_card(runs: &[Run]) -> Markup {
 }
 
 /// Starts `farshore schedule run`, which outlives the console, and waits until the page can show that.
-pub async fn start(console: &Console, form: &Query) -> Result<Link> {
+pub(crate) async fn start(console: &Console, form: &Query) -> Result<Link> {
     let file = JobsFile::read(None)?;
     let job = file.config.job(&form.text("job"))?;
     file.config.state_of(job).refuse_if_held()?;

@@ -25,7 +25,7 @@ pub(super) fn buttons(job: &JobView) -> Markup {
     }
 }
 
-pub fn confirm_delete(console: &Console, query: &Query) -> Result<Page> {
+pub(crate) fn confirm_delete(console: &Console, query: &Query) -> Result<Page> {
     let config = JobsFile::read(None)?.config;
     let job = JobView::new(&config, config.job(&query.text("job"))?, &console.global);
     let fields = html! {
@@ -40,26 +40,26 @@ pub fn confirm_delete(console: &Console, query: &Query) -> Result<Page> {
     ))
 }
 
-pub async fn delete(console: &Console, form: &Query) -> Result<Link> {
+pub(crate) async fn delete(console: &Console, form: &Query) -> Result<Link> {
     let notes =
         Box::pin(control::remove(&mut writable(console)?, &form.text("job"), &console.global)).await?;
     console.job_notes.send_replace(notes);
     Ok(Link::to("jobs").with("deleted", form.text("job")))
 }
 
-pub fn set_paused(console: &Console, form: &Query, is_paused: bool) -> Result<Link> {
+pub(crate) fn set_paused(console: &Console, form: &Query, is_paused: bool) -> Result<Link> {
     control::set_paused(&mut writable(console)?, &form.text("job"), is_paused)?;
     Ok(link("job", &form.text("job")))
 }
 
-pub async fn cancel(console: &Console, form: &Query) -> Result<Link> {
+pub(crate) async fn cancel(console: &Console, form: &Query) -> Result<Link> {
     let config = writable(console)?.config;
     let job = config.job(&form.text("job"))?;
     tokio::time::timeout(CANCEL_WAIT, control::cancel(&config, job)).await.unwrap_or(Ok(true))?;
     Ok(link("job", job.name.as_str()))
 }
 
-pub fn confirm_accept(query: &Query) -> Page {
+pub(crate) fn confirm_accept(query: &Query) -> Page {
     let fields = html! {
         p { "The paths that its last backup could not save stay " strong { "without a backup" } " for as long as they are unreadable, and you are no longer warned. To undo this, edit the job." }
         div.row { button.primary.danger { "Stop the warning" } a.button href="./" { "Keep it" } }
@@ -73,7 +73,7 @@ pub fn confirm_accept(query: &Query) -> Page {
 }
 
 /// Counts the gaps of the last backup as normal.
-pub fn accept(console: &Console, form: &Query) -> Result<()> {
+pub(crate) fn accept(console: &Console, form: &Query) -> Result<()> {
     let mut file = writable(console)?;
     let job = file.config.job(&form.text("job"))?.clone();
     control::accept(&mut file, &job, &[])?;

@@ -9,7 +9,7 @@ use crate::widgets::{bar, counted, name, size};
 use farshore_client::builders::{Portion, Preview};
 use maud::{Markup, html};
 
-pub async fn fragment(console: &Console, query: &Query) -> Result<Markup> {
+pub(crate) async fn fragment(console: &Console, query: &Query) -> Result<Markup> {
     let config = JobsFile::read(None)?.config;
     let found = Box::pin(preview::of(config.job(&query.text("job"))?, &console.global)).await?;
     Ok(html! { div.columns.broad { (saved(&found)) (left_out(&found)) } (unreadable(&found)) })

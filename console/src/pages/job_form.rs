@@ -22,7 +22,7 @@ use std::path::PathBuf;
 /// The labels of the first rules in [`KEEP`], whose flags name the fields.
 const RULES: [&str; 6] = ["Latest", "Hourly", "Daily", "Weekly", "Monthly", "Yearly"];
 
-pub fn page(console: &Console, query: &Query) -> Result<Page> {
+pub(crate) fn page(console: &Console, query: &Query) -> Result<Page> {
     let config = JobsFile::read(None)?.config;
     let values = match query.has("job") {
         true => values_of(editable(config.job(&query.text("job"))?)?),
@@ -67,7 +67,7 @@ fn values_of(job: &Job) -> Link {
 }
 
 /// The form with these values. `error` is why the last attempt failed, if there was one.
-pub fn render(console: &Console, values: &Query, error: &str) -> Page {
+pub(crate) fn render(console: &Console, values: &Query, error: &str) -> Page {
     let job = values.text("job");
     let title = if job.is_empty() { "New job".into() } else { format!("Edit job {job}") };
     let has_secret = secret::is_given(&console.with_typed())
@@ -103,7 +103,7 @@ pub fn render(console: &Console, values: &Query, error: &str) -> Page {
     )
 }
 
-pub async fn submit(console: &Console, form: &Query) -> Result<Link> {
+pub(crate) async fn submit(console: &Console, form: &Query) -> Result<Link> {
     let mut file = writable(console)?;
     let mut args = arguments(form)?;
     args.name = Some(match form.text("name").trim() {

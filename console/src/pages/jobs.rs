@@ -13,7 +13,7 @@ use maud::{Markup, html};
 
 const REFRESH_MS: u32 = 2_000;
 
-pub fn page(console: &Console, query: &Query) -> Result<Page> {
+pub(crate) fn page(console: &Console, query: &Query) -> Result<Page> {
     let file = JobsFile::read(None)?;
     let body = html! {
         h1 { "Jobs" }

@@ -26,7 +26,11 @@ pub(super) struct Kept {
 }
 
 impl Kept {
-    pub async fn load(repository: &Repository, settings: &RepoSettings, global: &Global) -> Result<Self> {
+    pub(crate) async fn load(
+        repository: &Repository,
+        settings: &RepoSettings,
+        global: &Global,
+    ) -> Result<Self> {
         // No job forgets what the policy keeps, and the cluster forgets the rest.
         if let Some(policy) = retention::stored(settings)? {
             let plan =

@@ -18,7 +18,7 @@ const NEIGHBOURS_MAX: usize = 100;
 /// Jobs and sets of paths that the header links to.
 const SOURCES_MAX: usize = 24;
 
-pub struct Location<'a> {
+pub(crate) struct Location<'a> {
     pub repository: &'a Repository,
     pub snapshot: Snapshot,
     /// `None` at the root.
@@ -27,7 +27,7 @@ pub struct Location<'a> {
 
 impl<'a> Location<'a> {
     /// Resolves `snapshot` and `path`. They default to the latest snapshot and its source directory.
-    pub async fn resolve(console: &'a Console, query: &Query) -> Result<Self> {
+    pub(crate) async fn resolve(console: &'a Console, query: &Query) -> Result<Self> {
         let repository = console.repository().await?;
         let snapshot = console.snapshot(&query.text("snapshot")).await?;
         // Listed sources may have been excluded or unreadable; then the root is shown.
@@ -44,20 +44,20 @@ impl<'a> Location<'a> {
         Ok(Location { repository, snapshot, entry })
     }
 
-    pub fn path(&self) -> &[u8] {
+    pub(crate) fn path(&self) -> &[u8] {
         self.entry.as_ref().map_or(b"/", |entry| &entry.path)
     }
 
-    pub fn is_dir(&self) -> bool {
+    pub(crate) fn is_dir(&self) -> bool {
         self.entry.as_ref().is_none_or(|entry| matches!(entry.node, Node::Dir { .. }))
     }
 
-    pub fn link(&self, route: &'static str) -> Link {
+    pub(crate) fn link(&self, route: &'static str) -> Link {
         link_to(route, &self.snapshot, self.path())
     }
 
     /// Whether it is the directory that its snapshot opens in, or one above.
-    pub fn is_top(&self) -> bool {
+    pub(crate) fn is_top(&self) -> bool {
         is_within(&common_prefix(&self.snapshot.info.paths), self.path()) || self.entry.is_none()
     }
 
@@ -81,7 +81,7 @@ impl<'a> Location<'a> {
     }
 
     /// The page's title, its snapshot, and a link for each component of the path.
-    pub fn header(&self, console: &Console, title: &str, page: Link) -> Markup {
+    pub(crate) fn header(&self, console: &Console, title: &str, page: Link) -> Markup {
         let path = self.path();
         let ends = (2..=path.len()).filter(|end| path.get(*end).is_none_or(|byte| *byte == b'/'));
         let menu = html! {
@@ -102,12 +102,12 @@ impl<'a> Location<'a> {
     }
 }
 
-pub fn link_to(route: &'static str, snapshot: &Snapshot, path: &[u8]) -> Link {
+pub(crate) fn link_to(route: &'static str, snapshot: &Snapshot, path: &[u8]) -> Link {
     Link::to(route).with("snapshot", snapshot.id.to_string()).with("path", path)
 }
 
 /// A menu of the snapshots around `chosen`, newest first.
-pub fn snapshot_menu(field: &str, label: &str, all: &[Snapshot], chosen: &Snapshot) -> Markup {
+pub(crate) fn snapshot_menu(field: &str, label: &str, all: &[Snapshot], chosen: &Snapshot) -> Markup {
     let near = match all.iter().position(|snapshot| snapshot.id == chosen.id) {
         Some(at) => &all[at.saturating_sub(NEIGHBOURS_MAX)..all.len().min(at + NEIGHBOURS_MAX + 1)],
         None => std::slice::from_ref(chosen),

@@ -12,11 +12,11 @@ use crate::query::{Link, Query};
 use crate::widgets::{name, post_button, sentence, size, visible};
 use maud::{Markup, html};
 
-pub fn link(repository: &str) -> Link {
+pub(crate) fn link(repository: &str) -> Link {
     Link::to("machine").with("repository", repository)
 }
 
-pub async fn page(console: &Console, query: &Query) -> Result<Page> {
+pub(crate) async fn page(console: &Console, query: &Query) -> Result<Page> {
     let machine = query.text("repository");
     let jobs = Details::of_jobs(&console.repository_of(&machine).await?).await?;
     let browse = Link::to("browse").with("repository", &machine);
@@ -66,7 +66,7 @@ fn report(details: &Details) -> Markup {
 }
 
 /// Makes the pages of snapshots and files show a machine's repository, or without a name the own again.
-pub fn browse(console: &Console, form: &Query) -> Link {
+pub(crate) fn browse(console: &Console, form: &Query) -> Link {
     let wanted = form.text("repository");
     let is_own = wanted.is_empty() || repo_name(&console.with_typed()).is_ok_and(|own| own == wanted);
     console.typed.send_modify(|typed| typed.browsed = (!is_own).then_some(wanted));

@@ -17,7 +17,7 @@ use maud::{Markup, html};
 
 const FORMATS: [&str; 4] = ["ntfy", "slack", "healthchecks", "json"];
 
-pub fn page(console: &Console, values: &Query, error: &str) -> Result<Page> {
+pub(crate) fn page(console: &Console, values: &Query, error: &str) -> Result<Page> {
     let config = JobsFile::read(None)?.config;
     let own = values.select("notifications", &["first"]);
     let body = html! {
@@ -68,7 +68,7 @@ fn webhook_fields() -> Markup {
     }
 }
 
-pub async fn add(console: &Console, form: &Query) -> Result<Link> {
+pub(crate) async fn add(console: &Console, form: &Query) -> Result<Link> {
     console.check_writable()?;
     let answer = |name: &str| form.text(name).trim().to_owned();
     let text = match form.has("format") {
@@ -90,7 +90,7 @@ pub async fn add(console: &Console, form: &Query) -> Result<Link> {
     Ok(form.select("notifications", &["first"]).with("saved", "1"))
 }
 
-pub async fn remove(console: &Console, form: &Query) -> Result<Link> {
+pub(crate) async fn remove(console: &Console, form: &Query) -> Result<Link> {
     let mut file = writable(console)?;
     let mut targets = file.config.notify.clone();
     if let Some(at) = (0..targets.len()).find(|at| key(*at, &targets[*at]) == form.text("target")) {
@@ -100,7 +100,7 @@ pub async fn remove(console: &Console, form: &Query) -> Result<Link> {
     Ok(form.select("notifications", &["first"]))
 }
 
-pub fn test(console: &Console) -> Result<Link> {
+pub(crate) fn test(console: &Console) -> Result<Link> {
     let back = Link::to("notifications");
     Command::new("Sending a test message", &["notify", "test"]).start(
         console,

@@ -16,14 +16,14 @@ use maud::{Markup, html};
 const LINK_RATE: u64 = 100 << 20;
 
 /// The failure domains that a query names.
-pub fn selection(query: &Query) -> Gone {
+pub(crate) fn selection(query: &Query) -> Gone {
     let named = |kind| Vec::from_iter(query.has(kind).then(|| query.text(kind)));
     Gone { store: named("store"), region: named("region"), provider: named("provider"), node: Vec::new() }
 }
 
 /// The card of the overview. A prediction scans all packs, so it is loaded again only when the
 /// number of working nodes changes.
-pub fn placeholder(report: &Report, query: &Query) -> Markup {
+pub(crate) fn placeholder(report: &Report, query: &Query) -> Markup {
     let outage = match query.has("region") && !report.stores().is_empty() {
         true => format!("store {}", query.text("region")),
         false => asked(&selection(query)),
@@ -39,7 +39,7 @@ pub fn placeholder(report: &Report, query: &Query) -> Markup {
     }
 }
 
-pub async fn fragment(console: &Console, query: &Query) -> Result<Markup> {
+pub(crate) async fn fragment(console: &Console, query: &Query) -> Result<Markup> {
     let client = console.client().await?;
     let gone = selection(query);
     let nodes = resolve(&client.topology().await?, &gone)?;

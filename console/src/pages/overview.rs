@@ -24,7 +24,7 @@ const REFRESH_MS: u32 = 2_000;
 /// After this time the cluster is shown as not answering.
 const STATUS_WAIT: Duration = Duration::from_secs(15);
 
-pub async fn page(console: &Console, query: &Query) -> Result<Page> {
+pub(crate) async fn page(console: &Console, query: &Query) -> Result<Page> {
     let filter = Filter::parse(&[query.text("state")], &[query.text("name")])
         .map_err(|exit| Failure::invalid(exit.message))?;
     let parts = match within_wait(async {

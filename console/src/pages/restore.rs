@@ -28,7 +28,7 @@ use std::sync::{Arc, Mutex};
 /// Overwritten paths that the preview lists.
 const LISTED_MAX: usize = 200;
 
-pub async fn page(console: &Console, query: &Query) -> Result<Page> {
+pub(crate) async fn page(console: &Console, query: &Query) -> Result<Page> {
     let at = locate(console, query).await?;
     let chosen = chosen(query)?;
     let preview = if query.has("target") { Some(Preview::new(&at, query).await) } else { None };
@@ -44,7 +44,7 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
     Ok(Page::new("files", "Restore", body))
 }
 
-pub async fn start(console: &Console, form: &Query) -> Result<Link> {
+pub(crate) async fn start(console: &Console, form: &Query) -> Result<Link> {
     let at = locate(console, form).await?;
     let target = target(form)?;
     if Preview::new(&at, form).await?.found.digest != form.number("replaced") {

@@ -12,7 +12,7 @@ use crate::widgets::{field, link_button, post_button, visible};
 use maud::html;
 use std::collections::BTreeSet;
 
-pub async fn page(console: &Console) -> Result<Page> {
+pub(crate) async fn page(console: &Console) -> Result<Page> {
     let repository = console.repository().await?;
     let index = repository.snapshot_index().await?;
     // A damaged file of jobs must not stand in the way of a restore.
@@ -48,7 +48,7 @@ pub async fn page(console: &Console) -> Result<Page> {
     Ok(Page::new("files", "Restore everything", body))
 }
 
-pub async fn start(console: &Console, form: &Query) -> Result<Link> {
+pub(crate) async fn start(console: &Console, form: &Query) -> Result<Link> {
     console.repository().await?;
     let target = target(form)?;
     Command::new(format!("Restoring everything to {}", target.display()), &["restore", "--all"])
@@ -61,7 +61,7 @@ pub async fn start(console: &Console, form: &Query) -> Result<Link> {
         .start(console, link_button(&Link::to(""), "Go to the overview"), &Link::to("restore-all"))
 }
 
-pub async fn recover_jobs(console: &Console, form: &Query) -> Result<Link> {
+pub(crate) async fn recover_jobs(console: &Console, form: &Query) -> Result<Link> {
     console.repository().await?;
     let back = Link::to("restore-all");
     Command::new("Bringing back the jobs", &["schedule", "recover"])

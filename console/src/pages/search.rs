@@ -22,7 +22,7 @@ const MATCHES_MAX: usize = 1_000;
 /// Each matching path, in the newest snapshot that has it.
 type Matches<'a> = BTreeMap<Vec<u8>, (&'a Snapshot, ListedEntry)>;
 
-pub async fn page(console: &Console, query: &Query) -> Result<Page> {
+pub(crate) async fn page(console: &Console, query: &Query) -> Result<Page> {
     let at = Location::resolve(console, query).await?;
     let snapshots = if query.has("all") { console.snapshots().await? } else { [at.snapshot.clone()].into() };
     let below = if query.has("all") && at.is_top() { b"/" } else { at.path() };

@@ -25,7 +25,7 @@ pub(super) fn frame(own: &str, body: &Markup) -> Page {
     Page::new("settings", "Settings", body)
 }
 
-pub fn stores(console: &Console) -> Page {
+pub(crate) fn stores(console: &Console) -> Page {
     let body = html! {
         section.card { @match store_form::state(console) {
             Err(failure) => p.dim { (sentence(&failure.message)) "." },
@@ -46,7 +46,7 @@ pub fn stores(console: &Console) -> Page {
     frame("settings", &body)
 }
 
-pub fn sheet(console: &Console, query: &Query) -> Result<Page> {
+pub(crate) fn sheet(console: &Console, query: &Query) -> Result<Page> {
     let path = local_cluster::with_authority(console.global.profile()).map(|dir| dir.join(sheet::FILE));
     let elsewhere = || Failure::invalid("only the machine that ran `farshore setup` has a recovery sheet");
     let text = files::read(&path.filter(|path| path.exists()).ok_or_else(elsewhere)?)?;

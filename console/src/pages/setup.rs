@@ -16,7 +16,7 @@ use maud::{Markup, html};
 /// The answers that are no secret.
 const ANSWERS: [&str; 4] = ["recover", "machine", "old_home", "accept_less"];
 
-pub fn welcome() -> Page {
+pub(crate) fn welcome() -> Page {
     let body = html! {
         h1 { "This machine has no backups yet" }
         div.columns {
@@ -40,7 +40,7 @@ fn saved_state() -> Option<State> {
     State::load(&local_cluster::default_dir().ok()?).ok()?
 }
 
-pub fn page(console: &Console, values: &Query, error: &str) -> Page {
+pub(crate) fn page(console: &Console, values: &Query, error: &str) -> Page {
     let recovers = values.has("recover");
     let stores = &console.typed.borrow().stores[usize::from(recovers)];
     let saved = saved_state();
@@ -99,7 +99,7 @@ fn recovery_fields(values: &Query) -> Markup {
     }
 }
 
-pub fn drop_store(console: &Console, form: &Query) -> Link {
+pub(crate) fn drop_store(console: &Console, form: &Query) -> Link {
     let list = usize::from(form.has("recover"));
     console
         .typed
@@ -108,7 +108,7 @@ pub fn drop_store(console: &Console, form: &Query) -> Link {
 }
 
 /// Sets the machine up, or previews its recovery.
-pub fn submit(console: &Console, form: &Query) -> Result<Link> {
+pub(crate) fn submit(console: &Console, form: &Query) -> Result<Link> {
     let passphrase = form.text("passphrase");
     if passphrase.is_empty() {
         return Err(Failure::invalid("the passphrase is missing"));
@@ -139,7 +139,7 @@ fn check_new(console: &Console, passphrase: &str, form: &Query) -> Result<()> {
 }
 
 /// Without `--yes`, the hooks of recovered jobs stay off.
-pub fn recover(console: &Console, form: &Query) -> Result<Link> {
+pub(crate) fn recover(console: &Console, form: &Query) -> Result<Link> {
     if console.typed.borrow().candidate.is_none() {
         return Ok(form.select("setup", &ANSWERS));
     }

@@ -14,7 +14,7 @@ use std::fmt::Write as _;
 const WIDTH: f64 = 600.0;
 const HEIGHT: f64 = 200.0;
 
-pub async fn fragment(console: &Console) -> Result<Markup> {
+pub(crate) async fn fragment(console: &Console) -> Result<Markup> {
     let stored = console.repository().await?.stored().await?;
     let snapshots = console.snapshots().await?;
     let mut added: Vec<(u64, u64)> =

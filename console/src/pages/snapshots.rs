@@ -30,7 +30,7 @@ struct Retention {
     kept: Kept,
 }
 
-pub async fn page(console: &Console, query: &Query) -> Result<Page> {
+pub(crate) async fn page(console: &Console, query: &Query) -> Result<Page> {
     let repository = console.repository().await?;
     let all = Filter::default();
     let (listing, trash, (settings, now_ms)) =

@@ -15,7 +15,7 @@ use maud::{Markup, html};
 use std::collections::BTreeMap;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Purpose {
+pub(crate) enum Purpose {
     Setup,
     Recovery,
     Add,
@@ -41,7 +41,7 @@ impl Purpose {
     }
 
     /// `label` names the store that is changed.
-    pub fn link(self, label: &str) -> Link {
+    pub(crate) fn link(self, label: &str) -> Link {
         Link::to("store").with("for", PURPOSES[self as usize].1).with("store", label)
     }
 
@@ -69,7 +69,7 @@ impl Purpose {
 }
 
 /// The choice of a provider, which leads to its form.
-pub fn menu(purpose: Purpose, label: &str) -> Markup {
+pub(crate) fn menu(purpose: Purpose, label: &str) -> Markup {
     let fields = html! {
         select.grow name="provider" aria-label="Kind of store" { @for (at, provider) in STORES.iter().enumerate() { option value=(at) { (provider.name) } } }
         button { @if label.is_empty() { "Add a store" } @else { "Continue" } }
@@ -78,7 +78,7 @@ pub fn menu(purpose: Purpose, label: &str) -> Markup {
 }
 
 /// The changes that a store allows.
-pub fn buttons(Member { label, store, .. }: &Member) -> Markup {
+pub(crate) fn buttons(Member { label, store, .. }: &Member) -> Markup {
     let button = |purpose: Purpose, text| link_button(&purpose.link(label.as_str()), text);
     html! {
         @if providers::of_bucket(&store.location).is_some() { (button(Purpose::NewKey, "New key…")) }
@@ -88,14 +88,14 @@ pub fn buttons(Member { label, store, .. }: &Member) -> Markup {
 }
 
 /// Lets a store be absent for some weeks.
-pub fn allow_away(console: &Console, form: &Query) -> Result<Link> {
+pub(crate) fn allow_away(console: &Console, form: &Query) -> Result<Link> {
     let Member { label, store, .. } = member(console, form)?;
     Command::new(format!("Letting {label} be away for 30 days"), &["setup"])
         .stores(vec![format!("{label}={}", guide::with_away(&store.location))], Keys::default())
         .start(console, link_button(&Link::to(""), "Go to the overview"), &Link::to(""))
 }
 
-pub fn state(console: &Console) -> Result<State> {
+pub(crate) fn state(console: &Console) -> Result<State> {
     let state = console.own_cluster().map(|dir| State::load(&dir)).transpose()?.flatten();
     state.ok_or_else(|| {
         Failure::invalid("the console changes only the stores that `farshore setup` has set up for this user")
@@ -123,7 +123,7 @@ fn provider(console: &Console, purpose: Purpose, query: &Query) -> Result<&'stat
     Ok(guide::key_provider(&store)?)
 }
 
-pub fn page(console: &Console, values: &Query, error: &str) -> Result<Page> {
+pub(crate) fn page(console: &Console, values: &Query, error: &str) -> Result<Page> {
     let purpose = Purpose::of(values)?;
     let label = values.text("store");
     // A new disk usually stands where the old one stood, which its path does not tell.
@@ -174,7 +174,7 @@ fn fields(provider: &Provider, purpose: Purpose, values: &Query, error: &str) ->
     }
 }
 
-pub async fn submit(console: &Console, form: &Query) -> Result<Link> {
+pub(crate) async fn submit(console: &Console, form: &Query) -> Result<Link> {
     console.check_writable()?;
     let purpose = Purpose::of(form)?;
     let provider = provider(console, purpose, form)?;

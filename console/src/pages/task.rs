@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 const REFRESH_MS: u32 = 500;
 
-pub fn page(console: &Console, query: &Query) -> Result<Page> {
+pub(crate) fn page(console: &Console, query: &Query) -> Result<Page> {
     let task = console.tasks.get(query.number("id"))?;
     let outcome = task.outcome();
     let counts = task.counts();
@@ -61,14 +61,14 @@ pub fn page(console: &Console, query: &Query) -> Result<Page> {
         .refreshed(outcome.is_none().then_some(REFRESH_MS)))
 }
 
-pub fn cancel(console: &Console, form: &Query) -> Result<Link> {
+pub(crate) fn cancel(console: &Console, form: &Query) -> Result<Link> {
     let task = console.tasks.get(form.number("id"))?;
     task.cancel();
     Ok(link("task", &task))
 }
 
 /// A card that lists earlier tasks, if there are any.
-pub fn list(title: &str, tasks: &[Arc<Task>]) -> Markup {
+pub(crate) fn list(title: &str, tasks: &[Arc<Task>]) -> Markup {
     html! {
         @if !tasks.is_empty() {
             section.card {
@@ -88,7 +88,7 @@ pub fn list(title: &str, tasks: &[Arc<Task>]) -> Markup {
     }
 }
 
-pub fn link(route: &'static str, task: &Task) -> Link {
+pub(crate) fn link(route: &'static str, task: &Task) -> Link {
     Link::to(route).with("id", task.id.to_string())
 }
 

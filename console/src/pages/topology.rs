@@ -12,7 +12,7 @@ use farshore_sdk::health::stores::StoreStatus;
 use maud::{Markup, html};
 use std::collections::BTreeMap;
 
-pub fn render(report: &Report, query: &Query) -> Markup {
+pub(crate) fn render(report: &Report, query: &Query) -> Markup {
     let mut providers = BTreeMap::<&str, Vec<(&str, Vec<&NodeStatus>)>>::new();
     for (region, mut nodes) in report.regions() {
         nodes.sort_by_key(|n| &n.node.name);

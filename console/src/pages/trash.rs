@@ -11,7 +11,7 @@ use crate::widgets::{link_button, name};
 use farshore_client::snapshot_index::source_of;
 use maud::html;
 
-pub async fn confirm(console: &Console, query: &Query) -> Result<Page> {
+pub(crate) async fn confirm(console: &Console, query: &Query) -> Result<Page> {
     let snapshot = console.snapshot(&query.text("snapshot")).await?;
     let trash_ms = console.repository().await?.settings().await?.0.trash_ms();
     let fields = html! {
@@ -25,11 +25,11 @@ pub async fn confirm(console: &Console, query: &Query) -> Result<Page> {
     Ok(Page::new("snapshots", &title, html! { h1 { (title) } (link.form("post", "card stack", fields)) }))
 }
 
-pub async fn forget(console: &Console, form: &Query) -> Result<Link> {
+pub(crate) async fn forget(console: &Console, form: &Query) -> Result<Link> {
     run(console, "Forgetting the snapshot", "forget", form).await
 }
 
-pub async fn undelete(console: &Console, form: &Query) -> Result<Link> {
+pub(crate) async fn undelete(console: &Console, form: &Query) -> Result<Link> {
     run(console, "Bringing the snapshot back", "undelete", form).await
 }
 

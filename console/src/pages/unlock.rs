@@ -28,7 +28,7 @@ fn return_route(name: &str) -> &'static str {
 }
 
 /// The form. `error` is why the last attempt failed, if there was one.
-pub fn page(console: &Console, route: &str, query: &Query, error: &str) -> Page {
+pub(crate) fn page(console: &Console, route: &str, query: &Query, error: &str) -> Page {
     let (route, repository, parameters) = match route {
         "unlock" => (return_route(&query.text("route")), query.text("repository"), query.text("parameters")),
         route => {
@@ -49,7 +49,7 @@ pub fn page(console: &Console, route: &str, query: &Query, error: &str) -> Page 
     Page::new(route, "Unlock", link.form("post", "card stack unlock", fields))
 }
 
-pub async fn submit(console: &Console, form: &Query) -> Result<Link> {
+pub(crate) async fn submit(console: &Console, form: &Query) -> Result<Link> {
     console.log_in(form.text("repository").trim(), &form.text("passphrase")).await?;
     Ok(Query::parse(form.bytes("parameters")).link(return_route(&form.text("route"))))
 }

@@ -70,7 +70,7 @@ impl Usage {
     }
 }
 
-pub async fn page(console: &Console, query: &Query) -> Result<Page> {
+pub(crate) async fn page(console: &Console, query: &Query) -> Result<Page> {
     let at = Location::resolve(console, query).await?;
     if !at.is_dir() {
         return Err(Failure::invalid("this is not a folder"));

@@ -14,7 +14,7 @@ use farshore_client::list::Filter;
 use farshore_client::versions::{Version, Versions};
 use maud::{Markup, html};
 
-pub async fn page(console: &Console, query: &Query) -> Result<Page> {
+pub(crate) async fn page(console: &Console, query: &Query) -> Result<Page> {
     let repository = console.repository().await?;
     let in_home = query.bytes("path").starts_with(b"~").then(|| expand(&query.text("path")));
     let path = in_home.as_ref().map_or(query.bytes("path"), |path| path.as_os_str().as_encoded_bytes());

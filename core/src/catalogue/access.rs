@@ -100,7 +100,7 @@ impl FromStr for Role {
 
 impl Right {
     /// The permitted action, as a phrase for error messages.
-    pub fn phrase(self) -> &'static str {
+    pub(crate) fn phrase(self) -> &'static str {
         match self {
             Right::Know => "use the cluster",
             Right::Add => "add backups",
@@ -114,7 +114,7 @@ impl Right {
     }
 
     /// The least privileged role that includes this right.
-    pub fn least_role(self) -> Role {
+    pub(crate) fn least_role(self) -> Role {
         match self {
             Right::Know | Right::Add => Role::Put,
             Right::List | Right::Read => Role::Restore,

@@ -125,7 +125,7 @@ pub enum RepoAct {
 
 impl RepoAct {
     /// The event's name in tables and JSON.
-    pub fn as_str(&self) -> &'static str {
+    fn as_str(&self) -> &'static str {
         match self {
             RepoAct::Forget { .. } => "forget",
             RepoAct::Undelete { .. } => "undelete",

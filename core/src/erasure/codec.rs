@@ -70,16 +70,13 @@ impl Codec {
     }
 
     /// Data shards.
-    pub fn k(&self) -> usize {
+    pub(crate) fn k(&self) -> usize {
         self.0.k
-    }
-    /// Parity shards.
-    pub fn m(&self) -> usize {
-        self.0.m
     }
 
     /// Computes the m parity shards of k equally long data shards.
-    pub fn encode(&self, data: &[&[u8]], parity: &mut [&mut [u8]]) -> Result<(), ErasureError> {
+    #[cfg(test)]
+    fn encode(&self, data: &[&[u8]], parity: &mut [&mut [u8]]) -> Result<(), ErasureError> {
         expect_count(data.len(), self.0.k)?;
         expect_count(parity.len(), self.0.m)?;
         let len = data[0].len();
@@ -139,7 +136,7 @@ impl Codec {
 
     /// The k factors c with `want = Σ c[i] · shard present[i]`, so that each relay can send one
     /// partial sum instead of its shards.
-    pub fn coefficients(&self, present: &[u8], want: u8) -> Result<Vec<u8>, ErasureError> {
+    pub(crate) fn coefficients(&self, present: &[u8], want: u8) -> Result<Vec<u8>, ErasureError> {
         Ok(self.decode_matrix(present, &[want])?.row(0).to_vec())
     }
 
@@ -171,7 +168,7 @@ impl Codec {
     /// Decodes the stripe from as many parity shards as possible and compares the result with the
     /// remaining shards. This catches bad memory or an encoder bug before upload. Every shard is
     /// either a source or compared; `seed` varies which.
-    pub fn verify_by_decoding(&self, shards: &[Bytes], seed: u64) -> bool {
+    pub(crate) fn verify_by_decoding(&self, shards: &[Bytes], seed: u64) -> bool {
         let k = self.0.k;
         let m = self.0.m;
         if shards.len() != k + m || shards.iter().any(|s| s.len() != shards[0].len()) {

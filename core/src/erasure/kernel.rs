@@ -45,14 +45,14 @@ impl Path {
         [Path::Avx512Gfni, Path::Avx2Gfni, Path::Avx2, Path::Ssse3, Path::Neon, Path::Scalar];
 
     /// The fastest path of this processor.
-    pub fn best() -> Path {
+    pub(crate) fn best() -> Path {
         static BEST: OnceLock<Path> = OnceLock::new();
         *BEST.get_or_init(|| Path::ALL.into_iter().find(|p| p.works_here()).unwrap_or(Path::Scalar))
     }
 
     /// Whether this processor has the instructions.
     #[cfg(target_arch = "x86_64")]
-    pub fn works_here(self) -> bool {
+    fn works_here(self) -> bool {
         match self {
             Path::Avx512Gfni => {
                 is_x86_feature_detected!("gfni")
@@ -69,7 +69,7 @@ impl Path {
 
     /// Whether this processor has the instructions.
     #[cfg(not(target_arch = "x86_64"))]
-    pub fn works_here(self) -> bool {
+    pub(crate) fn works_here(self) -> bool {
         self == Path::Scalar
             || (self == Path::Neon && cfg!(all(target_arch = "aarch64", target_feature = "neon")))
     }
@@ -77,7 +77,7 @@ impl Path {
 
 /// Coefficients, with the tables each path derives from them.
 #[derive(Clone, Debug)]
-pub struct Matrix {
+pub(crate) struct Matrix {
     rows: usize,
     cols: usize,
     coefficients: Vec<u8>,
@@ -90,18 +90,18 @@ pub struct Matrix {
 
 impl Matrix {
     /// Takes `rows` rows of `cols` coefficients.
-    pub fn new(rows: usize, cols: usize, coefficients: Vec<u8>) -> Self {
+    pub(crate) fn new(rows: usize, cols: usize, coefficients: Vec<u8>) -> Self {
         assert_eq!(coefficients.len(), rows * cols, "a matrix has rows times columns of coefficients");
         let affine = coefficients.iter().map(|c| bit_matrix(*c)).collect();
         let nibbles = coefficients.iter().map(|c| nibble_products(*c)).collect();
         Matrix { rows, cols, coefficients, affine, nibbles }
     }
     /// The number of rows, one per output.
-    pub fn rows(&self) -> usize {
+    pub(crate) fn rows(&self) -> usize {
         self.rows
     }
     /// One row.
-    pub fn row(&self, row: usize) -> &[u8] {
+    pub(crate) fn row(&self, row: usize) -> &[u8] {
         &self.coefficients[row * self.cols..][..self.cols]
     }
 }
@@ -124,7 +124,7 @@ fn nibble_products(c: u8) -> [u8; 32] {
 /// # Panics
 /// If the number of inputs or outputs is not the matrix's, or they differ in length: callers have
 /// checked.
-pub fn combine(path: Path, matrix: &Matrix, input: &[&[u8]], out: &mut [&mut [u8]], add: bool) {
+pub(crate) fn combine(path: Path, matrix: &Matrix, input: &[&[u8]], out: &mut [&mut [u8]], add: bool) {
     assert_eq!((input.len(), out.len()), (matrix.cols, matrix.rows), "one input a column, one output a row");
     assert!(path.works_here(), "this processor lacks the instructions of {path:?}");
     let len = out.first().map_or(0, |o| o.len());

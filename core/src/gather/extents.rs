@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 
 /// Sorts ranges and joins those that touch or overlap. Ranges must lie inside a payload.
-pub fn merge(mut ranges: Vec<ShardRange>) -> Vec<ShardRange> {
+pub(crate) fn merge(mut ranges: Vec<ShardRange>) -> Vec<ShardRange> {
     ranges.sort_unstable();
     let mut merged: Vec<ShardRange> = Vec::with_capacity(ranges.len());
     for range in ranges {
@@ -21,7 +21,7 @@ pub fn merge(mut ranges: Vec<ShardRange>) -> Vec<ShardRange> {
 }
 
 /// The parts of `want` that are not in `have`; both merged.
-pub fn subtract(want: &[ShardRange], have: &[ShardRange]) -> Vec<ShardRange> {
+pub(crate) fn subtract(want: &[ShardRange], have: &[ShardRange]) -> Vec<ShardRange> {
     let mut rest = Vec::new();
     for range in want {
         let end = range.offset + range.len;
@@ -40,7 +40,7 @@ pub fn subtract(want: &[ShardRange], have: &[ShardRange]) -> Vec<ShardRange> {
 }
 
 /// Cuts ranges so that each part lies within one checksummed block.
-pub fn split_at_blocks(ranges: &[ShardRange]) -> Vec<ShardRange> {
+pub(crate) fn split_at_blocks(ranges: &[ShardRange]) -> Vec<ShardRange> {
     let mut parts = Vec::new();
     for range in ranges {
         let mut offset = range.offset;
@@ -56,11 +56,11 @@ pub fn split_at_blocks(ranges: &[ShardRange]) -> Vec<ShardRange> {
 
 /// Pieces of one payload by offset; they never overlap.
 #[derive(Default)]
-pub struct Extents(BTreeMap<u64, Bytes>);
+pub(crate) struct Extents(BTreeMap<u64, Bytes>);
 
 impl Extents {
     /// The received ranges, merged.
-    pub fn ranges(&self) -> Vec<ShardRange> {
+    fn ranges(&self) -> Vec<ShardRange> {
         merge(
             self.0
                 .iter()
@@ -70,12 +70,12 @@ impl Extents {
     }
 
     /// The parts of the merged ranges `want` that have not been received.
-    pub fn lacking(&self, want: &[ShardRange]) -> Vec<ShardRange> {
+    pub(crate) fn lacking(&self, want: &[ShardRange]) -> Vec<ShardRange> {
         subtract(want, &self.ranges())
     }
 
     /// Adds bytes at an offset, keeping any that are already present.
-    pub fn insert(&mut self, offset: u64, bytes: &Bytes) {
+    pub(crate) fn insert(&mut self, offset: u64, bytes: &Bytes) {
         for part in self.lacking(&[ShardRange { offset, len: bytes.len() as u64 }]) {
             let from = (part.offset - offset) as usize;
             self.0.insert(part.offset, bytes.slice(from..from + part.len as usize));
@@ -83,7 +83,7 @@ impl Extents {
     }
 
     /// The bytes of a range, if all are present. Copies only if they span several pieces.
-    pub fn slice(&self, range: ShardRange) -> Option<Bytes> {
+    pub(crate) fn slice(&self, range: ShardRange) -> Option<Bytes> {
         let end = range.offset + range.len;
         let (first, piece) = self.0.range(..=range.offset).next_back()?;
         let skip = (range.offset - first) as usize;

@@ -118,7 +118,7 @@ impl<'a> Watch<'a> {
     }
 
     /// Resolves when the read should be hedged, which takes `extra_delay` longer than usual.
-    pub async fn lag(&self, io: &dyn ShardIo, extra_delay: Duration) -> Lag {
+    pub(crate) async fn lag(&self, io: &dyn ShardIo, extra_delay: Duration) -> Lag {
         let was_healthy = self.is_healthy();
         // The estimates may change while waiting.
         while !self.tracker.is_remote() {

@@ -60,7 +60,7 @@ enum Event {
     Slow { index: u8, lag: Lag },
 }
 
-pub struct Pool<'a> {
+pub(crate) struct Pool<'a> {
     io: &'a dyn ShardIo,
     stripe: &'a StripeRecord,
     repo: RepoId,
@@ -78,7 +78,7 @@ pub struct Pool<'a> {
 
 impl<'a> Pool<'a> {
     /// `stripe` has been checked: exactly n shards.
-    pub fn new(
+    pub(crate) fn new(
         io: &'a dyn ShardIo,
         stripe: &'a StripeRecord,
         repo: RepoId,
@@ -124,18 +124,18 @@ impl<'a> Pool<'a> {
     }
 
     /// Exchanges the received bytes of all shards.
-    pub fn swap_received(&mut self, other: &mut Vec<Extents>) {
+    pub(crate) fn swap_received(&mut self, other: &mut Vec<Extents>) {
         other.resize_with(self.sources.len(), Extents::default);
         self.sources.iter_mut().zip(other).for_each(|(source, other)| std::mem::swap(&mut source.got, other));
     }
 
     /// Whether some shard is decoded rather than read.
-    pub fn avoids_shards(&self) -> bool {
+    pub(crate) fn avoids_shards(&self) -> bool {
         self.sources.iter().any(|source| source.dead || source.slow || source.fallback)
     }
 
     /// Makes all but the k cheapest shards fallbacks.
-    pub fn prefer_cheapest_k(&mut self) {
+    pub(crate) fn prefer_cheapest_k(&mut self) {
         let mut costs: Vec<_> = self.sources.iter().map(|source| source.cost).collect();
         costs.sort_unstable();
         for (_, _, index) in costs.into_iter().skip(self.codec.k()) {
@@ -145,7 +145,7 @@ impl<'a> Pool<'a> {
 
     /// Whether decoding these ranges from the k cheapest shards costs less than reading them
     /// directly. Decoding reads the same ranges from all k, so it pays off only for large requests.
-    pub fn is_cheaper_decoded(&self, wanted: &Wanted) -> bool {
+    pub(crate) fn is_cheaper_decoded(&self, wanted: &Wanted) -> bool {
         let bytes = |ranges: &[ShardRange]| ranges.iter().map(|range| u128::from(range.len)).sum::<u128>();
         let price = |source: &Source| u128::from(source.cost.1);
         let direct: u128 =
@@ -164,25 +164,25 @@ impl<'a> Pool<'a> {
     }
 
     /// Decodes this shard, and reads only those of its blocks that cannot be decoded.
-    pub fn leave_out(&mut self, index: u8) {
+    pub(crate) fn leave_out(&mut self, index: u8) {
         self.sources[usize::from(index)].dead = true;
         self.sources[usize::from(index)].salvageable = true;
     }
 
     /// The bytes of a range, if they have been received.
-    pub fn bytes(&self, index: u8, range: ShardRange) -> Option<Bytes> {
+    pub(crate) fn bytes(&self, index: u8, range: ShardRange) -> Option<Bytes> {
         self.sources.get(usize::from(index))?.got.slice(range)
     }
 
     /// The failed shards, in index order.
-    pub fn into_bad(mut self) -> Vec<(u8, NodeId, ShardError)> {
+    pub(crate) fn into_bad(mut self) -> Vec<(u8, NodeId, ShardError)> {
         self.bad.sort_by_key(|(index, ..)| *index);
         self.bad
     }
 
     /// Reads or decodes every wanted range. If no alternative remains, waits up to `timeout` for
     /// recently reachable nodes: during a region outage, a restarting node may be indispensable.
-    pub async fn fetch(&mut self, wanted: Wanted, timeout: Duration) -> Result<(), GatherError> {
+    pub(crate) async fn fetch(&mut self, wanted: Wanted, timeout: Duration) -> Result<(), GatherError> {
         let wanted: Wanted = wanted.into_iter().map(|(index, ranges)| (index, merge(ranges))).collect();
         self.wanted_bytes = wanted.values().flatten().map(|range| range.len).sum();
         let mut stuck = None;

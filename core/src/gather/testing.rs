@@ -32,7 +32,7 @@ pub enum Fault {
 }
 
 #[derive(Default)]
-pub struct FakeIo {
+pub(crate) struct FakeIo {
     shards: Mutex<BTreeMap<(NodeId, ShardId), Bytes>>,
     faults: Mutex<BTreeMap<NodeId, Fault>>,
     calls: Mutex<BTreeMap<NodeId, usize>>,
@@ -40,25 +40,25 @@ pub struct FakeIo {
 }
 
 impl FakeIo {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::default()
     }
-    pub fn set(&self, node: NodeId, fault: Fault) {
+    pub(crate) fn set(&self, node: NodeId, fault: Fault) {
         self.faults.lock().unwrap().insert(node, fault);
     }
-    pub fn clear(&self, node: NodeId) {
+    pub(crate) fn clear(&self, node: NodeId) {
         self.faults.lock().unwrap().remove(&node);
     }
-    pub fn calls(&self, node: NodeId) -> usize {
+    pub(crate) fn calls(&self, node: NodeId) -> usize {
         self.calls.lock().unwrap().get(&node).copied().unwrap_or(0)
     }
-    pub fn bytes_read(&self) -> u64 {
+    pub(crate) fn bytes_read(&self) -> u64 {
         std::mem::take(&mut self.bytes_read.lock().unwrap())
     }
-    pub fn stored(&self, node: NodeId, id: ShardId) -> Option<Bytes> {
+    pub(crate) fn stored(&self, node: NodeId, id: ShardId) -> Option<Bytes> {
         self.shards.lock().unwrap().get(&(node, id)).cloned()
     }
-    pub fn store(&self, node: NodeId, id: ShardId, payload: Bytes) {
+    pub(crate) fn store(&self, node: NodeId, id: ShardId, payload: Bytes) {
         self.shards.lock().unwrap().insert((node, id), payload);
     }
 
@@ -136,7 +136,7 @@ impl ShardIo for FakeIo {
 }
 
 /// The shards of a pack, ready to be sent.
-pub fn puts_of(scheme: Scheme, pack: &[u8]) -> Vec<ShardPut> {
+pub(crate) fn puts_of(scheme: Scheme, pack: &[u8]) -> Vec<ShardPut> {
     let info = PackInfo {
         cluster: ClusterId([1; 16]),
         repo: RepoId([2; 16]),

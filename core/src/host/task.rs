@@ -125,7 +125,8 @@ impl Scope {
     }
 
     /// Whether the scope is paused.
-    pub fn is_paused(&self) -> bool {
+    #[cfg(test)]
+    fn is_paused(&self) -> bool {
         self.tasks().paused
     }
 

@@ -62,12 +62,6 @@ pub fn compile_at(level: u32, policy: &Policy, nodes: &[NodeRecord]) -> Result<S
     }
 }
 
-/// The policy of a new repository that names none: one provider if these nodes allow it, else one
-/// region.
-pub fn default_for(nodes: &[NodeRecord]) -> Policy {
-    if compile(&Policy::ONE_PROVIDER, nodes).is_ok() { Policy::ONE_PROVIDER } else { Policy::default() }
-}
-
 /// Whether the scheme can be placed within its limits, one shard per node, on the nodes that are
 /// not leaving.
 pub fn can_place(scheme: Scheme, nodes: &[NodeRecord]) -> bool {

@@ -39,7 +39,7 @@ pub(super) struct Domains<'a> {
 
 impl<'a> Domains<'a> {
     /// Counts one item per entry.
-    pub fn counting(named: impl IntoIterator<Item = &'a Region>) -> Self {
+    pub(crate) fn counting(named: impl IntoIterator<Item = &'a Region>) -> Self {
         let mut domains = Domains { regions: BTreeMap::new(), providers: BTreeMap::new() };
         for region in named {
             *domains.regions.entry(region).or_default() += 1;
@@ -50,19 +50,19 @@ impl<'a> Domains<'a> {
         domains
     }
 
-    pub fn total(&self) -> usize {
+    pub(crate) fn total(&self) -> usize {
         self.regions.values().sum()
     }
 
     /// Shards that fit on these nodes, one each, within the limits per provider and per region.
-    pub fn slots(&self, per_provider: usize, per_region: usize) -> usize {
+    pub(crate) fn slots(&self, per_provider: usize, per_region: usize) -> usize {
         let of_provider = |sizes: &Vec<usize>| sizes.iter().map(|size| per_region.min(*size)).sum();
         self.providers.values().map(|sizes| per_provider.min(of_provider(sizes))).sum()
     }
 
     /// Most shards of n that `providers` whole providers and `regions` further regions can hold, in
     /// the unluckiest placement that the spread limit allows.
-    pub fn worst_loss(&self, providers: usize, regions: usize, n: usize, spread: usize) -> usize {
+    pub(crate) fn worst_loss(&self, providers: usize, regions: usize, n: usize, spread: usize) -> usize {
         // worst[p][f]: the most that p providers and f single regions of those seen so far can
         // hold. More than n of either is no worse than n, since each holds a shard.
         let p_max = providers.min(self.providers.len());

@@ -91,14 +91,6 @@ fn a_provider_takes_all_its_regions_along() {
 }
 
 #[test]
-fn the_default_survives_a_provider_where_storage_nodes_allow_it() {
-    let mut nodes = cluster(&[("a/1", 2), ("a/2", 2), ("b/1", 1)]);
-    assert_eq!(default_for(&nodes), Policy::ONE_PROVIDER);
-    nodes[4].capacity = 0;
-    assert_eq!(default_for(&nodes), Policy::default(), "a witness stores nothing");
-}
-
-#[test]
 fn nodes_that_leave_do_not_count_and_silent_ones_do() {
     let mut nodes = even(3, 3);
     nodes[0].state = NodeState::Draining;

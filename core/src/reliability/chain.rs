@@ -9,20 +9,20 @@ use crate::limits::CHAIN_STEPS_MAX;
 
 /// A Markov chain with transition rates between its states and into an absorbing loss state.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct Chain {
+pub(crate) struct Chain {
     rows: Vec<Vec<(usize, f64)>>,
     lost: Vec<f64>,
 }
 
 impl Chain {
     /// Creates a chain of `size` states without transitions.
-    pub fn new(size: usize) -> Result<Self, BadModel> {
+    pub(crate) fn new(size: usize) -> Result<Self, BadModel> {
         let size = states(size)?;
         Ok(Chain { rows: vec![Vec::new(); size], lost: vec![0.0; size] })
     }
 
     /// Adds a state and returns its number.
-    pub fn push(&mut self) -> Result<usize, BadModel> {
+    pub(crate) fn push(&mut self) -> Result<usize, BadModel> {
         states(self.rows.len() + 1)?;
         self.rows.push(Vec::new());
         self.lost.push(0.0);
@@ -30,17 +30,12 @@ impl Chain {
     }
 
     /// Number of states.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// Whether the chain has no states.
-    pub fn is_empty(&self) -> bool {
-        self.rows.is_empty()
-    }
-
     /// Adds a transition. Self-transitions are ignored.
-    pub fn step(&mut self, from: usize, to: usize, per_year: f64) -> Result<(), BadModel> {
+    pub(crate) fn step(&mut self, from: usize, to: usize, per_year: f64) -> Result<(), BadModel> {
         let per_year = rate("transition", per_year)?;
         if from.max(to) >= self.len() {
             return Err(BadModel::Shape("a transition joins two states of the chain"));
@@ -52,7 +47,7 @@ impl Chain {
     }
 
     /// Adds a transition into the loss state.
-    pub fn lose(&mut self, from: usize, per_year: f64) -> Result<(), BadModel> {
+    pub(crate) fn lose(&mut self, from: usize, per_year: f64) -> Result<(), BadModel> {
         let per_year = rate("loss", per_year)?;
         let Some(lost) = self.lost.get_mut(from) else {
             return Err(BadModel::Shape("a loss begins at a state of the chain"));
@@ -62,7 +57,7 @@ impl Chain {
     }
 
     /// Mean time to loss.
-    pub fn mean_time(&self, start: usize) -> Result<f64, BadModel> {
+    pub(crate) fn mean_time(&self, start: usize) -> Result<f64, BadModel> {
         if start >= self.len() {
             return Err(BadModel::Shape("the chain has no such state"));
         }
@@ -114,7 +109,7 @@ impl Chain {
     }
 
     /// The probability of loss within this many years.
-    pub fn lost_by(&self, start: usize, years: f64) -> Result<f64, BadModel> {
+    pub(crate) fn lost_by(&self, start: usize, years: f64) -> Result<f64, BadModel> {
         let years = rate("years", years)?;
         if start >= self.len() {
             return Err(BadModel::Shape("the chain has no such state"));

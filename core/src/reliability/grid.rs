@@ -73,7 +73,7 @@ impl Grid {
     }
 
     /// Whether a stripe can be read with so many shards lost, by region.
-    pub fn decodes(self, lost: impl IntoIterator<Item = usize>) -> bool {
+    pub(crate) fn decodes(self, lost: impl IntoIterator<Item = usize>) -> bool {
         lost.into_iter().map(|e| e.min(self.shards).saturating_sub(self.local)).sum::<usize>() <= self.global
     }
 
@@ -121,7 +121,7 @@ impl Grid {
 }
 
 /// Storage overhead, n/k.
-pub fn overhead(n: usize, k: usize) -> f64 {
+fn overhead(n: usize, k: usize) -> f64 {
     n as f64 / k as f64
 }
 

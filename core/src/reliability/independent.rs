@@ -31,7 +31,7 @@ pub fn repair_window(n: usize, m: usize, shard_rate: f64, window: f64) -> Result
 }
 
 /// Probability that more than m of n are lost, each with probability p.
-pub fn more_than(n: usize, m: usize, p: f64) -> Result<f64, BadModel> {
+fn more_than(n: usize, m: usize, p: f64) -> Result<f64, BadModel> {
     let p = probability("shard loss", p)?;
     if n > SHARDS_MAX {
         return Err(BadModel::TooLarge { what: "shards", size: n as f64, most: SHARDS_MAX as f64 });

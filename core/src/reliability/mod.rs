@@ -42,7 +42,7 @@ pub mod economy;
 
 pub mod grid;
 
-pub use chain::Chain;
+pub(crate) use chain::Chain;
 pub use grid::Grid;
 pub use region::{Rates, RegionModel};
 
@@ -128,7 +128,7 @@ pub fn nines(loss: f64) -> f64 {
 #[cfg(test)]
 mod tests {
     /// Asserts that the relative error is at most `parts`.
-    pub fn close(found: f64, expected: f64, parts: f64) {
+    pub(crate) fn close(found: f64, expected: f64, parts: f64) {
         let off = (found - expected).abs() / expected.abs();
         assert!(off <= parts, "{found:e} is not {expected:e}: off by {off:e}");
     }

@@ -73,7 +73,7 @@ impl Rates {
     };
 
     /// Validates all rates.
-    pub fn check(&self) -> Result<(), BadModel> {
+    pub(crate) fn check(&self) -> Result<(), BadModel> {
         rate("node loss", self.node_loss)?;
         positive("local repair", self.repair_local)?;
         positive("repair", self.repair_cross)?;
@@ -137,7 +137,8 @@ impl RegionModel {
     }
 
     /// States of the chain.
-    pub fn states(&self) -> usize {
+    #[cfg(test)]
+    fn states(&self) -> usize {
         self.chain.len()
     }
 

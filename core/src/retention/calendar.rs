@@ -45,7 +45,7 @@ impl Moment {
     }
 
     /// The start of a bucket at this offset, in Unix milliseconds.
-    pub fn bucket_start(self, rule: Rule, bucket: i64) -> u64 {
+    pub(crate) fn bucket_start(self, rule: Rule, bucket: i64) -> u64 {
         let local = match rule {
             Rule::Last => return self.ms,
             Rule::Hourly => i128::from(bucket) * HOUR_MS,
@@ -61,12 +61,12 @@ impl Moment {
 
     /// This moment minus a span, in Unix milliseconds. The 31st of a shorter month overflows into
     /// the next month, as in Go and restic. `jiff` would clamp it instead.
-    pub fn minus(self, span: Span) -> i128 {
+    pub(crate) fn minus(self, span: Span) -> i128 {
         self.step(span, -1)
     }
 
     /// This moment plus a span.
-    pub fn plus(self, span: Span) -> u64 {
+    pub(crate) fn plus(self, span: Span) -> u64 {
         clamp(self.step(span, 1))
     }
 

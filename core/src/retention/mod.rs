@@ -36,7 +36,7 @@ mod suspect;
 #[cfg(test)]
 mod tests;
 
-pub use original_times::evaluate_with_original_times;
+pub(crate) use original_times::evaluate_with_original_times;
 pub use policy::{BadPolicy, Count, Policy, Rule, Span, TagHash};
 pub use reason::{End, Reason};
 pub use result::BackupResult;
@@ -114,16 +114,6 @@ pub fn evaluate(policy: &Policy, now_ms: u64, candidates: &[Candidate]) -> Vec<V
         groups.entry(candidate.group).or_default().push(candidate);
     }
     groups.into_values().flat_map(|group| evaluate_group(policy, now_ms, group)).collect()
-}
-
-/// The groups that would keep no complete snapshot. Only tag-only policies can cause this. Like
-/// restic, the caller must refuse it unless the operator overrides.
-pub fn emptied_groups(verdicts: &[Verdict]) -> BTreeSet<Group> {
-    let groups = |kept: bool| {
-        let some = verdicts.iter().filter(move |v| !v.partial && v.kept() == kept);
-        some.map(|v| v.group).collect::<BTreeSet<_>>()
-    };
-    &groups(false) - &groups(true)
 }
 
 fn evaluate_group(policy: &Policy, now_ms: u64, mut group: Vec<&Candidate>) -> Vec<Verdict> {

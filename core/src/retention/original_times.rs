@@ -10,7 +10,11 @@ const UNDATED_MS: u64 = 24 * 3_600_000;
 
 /// Like [`evaluate`], with two more safeguards. Snapshots with the same date count as one, as an
 /// original and its rewrite do. A group with undated imports is also evaluated by its clients' times.
-pub fn evaluate_with_original_times(policy: &Policy, now_ms: u64, candidates: &[Candidate]) -> Vec<Verdict> {
+pub(crate) fn evaluate_with_original_times(
+    policy: &Policy,
+    now_ms: u64,
+    candidates: &[Candidate],
+) -> Vec<Verdict> {
     let mut verdicts = evaluate(policy, now_ms, candidates);
     for view in [candidates, &by_own_time(candidates)] {
         let mut kept = kept_by_date(policy, now_ms, view);

@@ -27,11 +27,11 @@ pub enum Rule {
 
 impl Rule {
     /// All, in the order in which restic looks at them.
-    pub const ALL: [Rule; 6] =
+    pub(crate) const ALL: [Rule; 6] =
         [Rule::Last, Rule::Hourly, Rule::Daily, Rule::Weekly, Rule::Monthly, Rule::Yearly];
 
     /// The rule's name: `last`, `hourly` and so on.
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Rule::Last => "last",
             Rule::Hourly => "hourly",
@@ -42,7 +42,7 @@ impl Rule {
         }
     }
     /// `hour`, `day`, …
-    pub fn period(self) -> &'static str {
+    pub(crate) fn period(self) -> &'static str {
         match self {
             Rule::Last => "moment",
             Rule::Hourly => "hour",
@@ -60,12 +60,12 @@ pub struct Count(u32);
 
 impl Count {
     /// The rule is not used.
-    pub const NONE: Count = Count(0);
+    pub(crate) const NONE: Count = Count(0);
     /// All of them; restic's -1.
-    pub const UNLIMITED: Count = Count(u32::MAX);
+    pub(crate) const UNLIMITED: Count = Count(u32::MAX);
 
     /// The number; `None` if there is no limit.
-    pub fn limit(self) -> Option<u32> {
+    pub(crate) fn limit(self) -> Option<u32> {
         (self != Count::UNLIMITED).then_some(self.0)
     }
 }
@@ -113,7 +113,7 @@ pub struct Span {
 
 impl Span {
     /// No time at all: the rule is not used.
-    pub const ZERO: Span = Span { years: 0, months: 0, days: 0, hours: 0 };
+    pub(crate) const ZERO: Span = Span { years: 0, months: 0, days: 0, hours: 0 };
 }
 
 impl fmt::Display for Span {
@@ -224,7 +224,7 @@ pub enum BadPolicy {
 
 impl Policy {
     /// The counting rules.
-    pub fn counts(&self) -> [(Rule, Count); 6] {
+    pub(crate) fn counts(&self) -> [(Rule, Count); 6] {
         let of = |rule| match rule {
             Rule::Last => self.keep_last,
             Rule::Hourly => self.keep_hourly,
@@ -237,7 +237,7 @@ impl Policy {
     }
     /// The rules that look back from the newest; [`Rule::Last`] is the one that keeps everything in
     /// its span.
-    pub fn spans(&self) -> [(Rule, Span); 6] {
+    pub(crate) fn spans(&self) -> [(Rule, Span); 6] {
         let of = |rule| match rule {
             Rule::Last => self.keep_within,
             Rule::Hourly => self.keep_within_hourly,

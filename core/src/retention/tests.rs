@@ -341,14 +341,6 @@ fn groups_are_judged_each_for_itself_and_none_is_emptied_unnoticed() {
     all[3].tags = vec![TagHash([1; 8])];
     let verdicts = evaluate(&policy("tag=0101010101010101"), 0, &all);
     assert_eq!(kept(&verdicts), [3]);
-    assert_eq!(emptied_groups(&verdicts), BTreeSet::from([[7; 16]]));
-    all[2].partial = true;
-    assert_eq!(
-        emptied_groups(&evaluate(&policy("tag=0101010101010101"), 0, &all)).len(),
-        1,
-        "a checkpoint is no backup"
-    );
-    assert!(emptied_groups(&evaluate(&policy("last=1"), 0, &all)).is_empty());
 }
 
 #[test]

@@ -87,19 +87,19 @@ impl Default for Admission {
 }
 
 impl Admission {
-    pub fn find_or_add(&mut self, name: &str, connections: usize) -> usize {
+    pub(crate) fn find_or_add(&mut self, name: &str, connections: usize) -> usize {
         self.stores.iter().position(|store| store.name == name).unwrap_or_else(|| {
             self.stores.push(Store { name: name.into(), connections, ..Store::default() });
             self.stores.len() - 1
         })
     }
 
-    pub fn set_connections(&mut self, store: usize, connections: usize) {
+    pub(crate) fn set_connections(&mut self, store: usize, connections: usize) {
         self.stores[store].connections = connections;
         self.start_waiting();
     }
 
-    pub fn enqueue(
+    pub(crate) fn enqueue(
         &mut self,
         store: usize,
         request: Request,
@@ -125,7 +125,7 @@ impl Admission {
     }
 
     /// A full window doubles with each round of transfers that get a fair rate. Each slow one shrinks it.
-    pub fn adapt(&mut self, ticket: Ticket) {
+    pub(crate) fn adapt(&mut self, ticket: Ticket) {
         let Some(&(Entry { store, request, .. }, began)) = self.running.get(&ticket) else { return };
         self.note_progress(store);
         let Some((direction, bytes)) = request.large() else { return };
@@ -137,37 +137,37 @@ impl Admission {
         self.windows[direction] = adapted.clamp(TRANSFER_WINDOW_MIN, TRANSFER_WINDOW_MAX);
     }
 
-    pub fn note_progress(&mut self, store: usize) {
+    pub(crate) fn note_progress(&mut self, store: usize) {
         self.stores[store].progress_at = Some(Instant::now());
     }
 
-    pub fn progress_at(&self, store: usize) -> Option<Instant> {
+    pub(crate) fn progress_at(&self, store: usize) -> Option<Instant> {
         self.stores[store].progress_at
     }
 
-    pub fn note_answer(&mut self, store: usize) {
+    pub(crate) fn note_answer(&mut self, store: usize) {
         self.stores[store].answered_at = Some(Instant::now());
         self.stores[store].given_up_at = None;
     }
 
-    pub fn heard_at(&self, store: usize) -> Option<Instant> {
+    pub(crate) fn heard_at(&self, store: usize) -> Option<Instant> {
         self.stores[store].answered_at.max(self.stores[store].progress_at)
     }
 
-    pub fn give_up(&mut self, store: usize) {
+    pub(crate) fn give_up(&mut self, store: usize) {
         self.stores[store].given_up_at = Some(Instant::now());
     }
 
-    pub fn is_given_up(&self, store: usize) -> bool {
+    pub(crate) fn is_given_up(&self, store: usize) -> bool {
         self.stores[store].given_up_at.is_some_and(|at| at.elapsed() < GIVEN_UP_FOR)
     }
 
-    pub fn has_large(&self) -> bool {
+    pub(crate) fn has_large(&self) -> bool {
         self.stores.iter().any(|store| store.large != [0, 0])
     }
 
     /// Whether more than the nodes' own checks is running.
-    pub fn has_work(&self) -> bool {
+    pub(crate) fn has_work(&self) -> bool {
         self.running.values().any(|(entry, _)| entry.is_foreground || entry.request != Request::Control)
     }
 

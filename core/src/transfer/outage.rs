@@ -33,15 +33,15 @@ pub(super) struct Outage {
 }
 
 impl Outage {
-    pub fn note_command(&mut self) {
+    pub(crate) fn note_command(&mut self) {
         self.command_at = Some(Instant::now());
     }
 
-    pub fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         self.since = None;
     }
 
-    pub fn is_awaited(&self) -> bool {
+    pub(crate) fn is_awaited(&self) -> bool {
         Arc::strong_count(&self.waiters) > 1
     }
 

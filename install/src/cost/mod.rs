@@ -152,7 +152,7 @@ impl StoreCost {
 
 impl Estimate {
     /// Makes this the bill of nodes that run only for the backups. Locks are added afterwards.
-    pub fn on_demand(self) -> Self {
+    pub(crate) fn on_demand(self) -> Self {
         let model = Model { is_on_demand: true, ..self.model };
         let stores = self.stores.iter().map(|old| StoreCost::of(&old.label, old.nodes, old.prices, &model));
         Estimate { stores: stores.collect(), model }
@@ -170,7 +170,8 @@ impl Estimate {
     }
 
     /// The monthly bill of all stores, in US dollars.
-    pub fn total(&self) -> f64 {
+    #[cfg(test)]
+    fn total(&self) -> f64 {
         self.sums()[4]
     }
 

@@ -17,9 +17,9 @@ const HOUR_S: f64 = 3_600.0;
 const MONTH_S: f64 = YEAR_DAYS / 12.0 * 86_400.0;
 
 /// Assumed mean size of a chunk, in bytes.
-pub const CHUNK_BYTES: f64 = 1_048_576.0;
+const CHUNK_BYTES: f64 = 1_048_576.0;
 /// Assumed size of a chunk's row in the catalogue, in bytes.
-pub const ROW_BYTES: f64 = 120.0;
+const ROW_BYTES: f64 = 120.0;
 
 /// The exports of a short backup: after its session opens, at its commit, after the session closes.
 const EXPORTS_PER_BACKUP: f64 = 3.0;
@@ -156,7 +156,7 @@ impl Model {
     }
 
     /// The bytes and the monthly traffic that Object Lock adds for `nodes` of the cluster's nodes.
-    pub fn locking(&self, nodes: usize, period: LockPeriod) -> (f64, Traffic) {
+    pub(crate) fn locking(&self, nodes: usize, period: LockPeriod) -> (f64, Traffic) {
         let month = self.counts(nodes).month;
         let share = nodes as f64 / self.layout.nodes as f64;
         let months = |ms: u64| ms as f64 / 1_000.0 / MONTH_S;
@@ -184,7 +184,7 @@ impl Model {
     }
 
     /// The interval between two reads of a shard. It is due after half of the scrub period.
-    pub fn scrub_interval(&self) -> Duration {
+    pub(crate) fn scrub_interval(&self) -> Duration {
         self.timing.scrub_period / 2
     }
 

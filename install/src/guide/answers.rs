@@ -35,13 +35,13 @@ pub fn time(typed: &str) -> String {
 }
 
 /// A key, which may be pasted with the name of its variable.
-pub fn key(typed: &str, variable: &str) -> String {
+pub(crate) fn key(typed: &str, variable: &str) -> String {
     let named = typed.split_once('=').filter(|(name, _)| name.trim().to_uppercase().ends_with(variable));
     unquoted(named.map_or(typed, |(_, value)| value))
 }
 
 /// One part of an address, such as a bucket, a region or a remote.
-pub fn part(typed: &str, question: &str) -> Result<String, Exit> {
+pub(crate) fn part(typed: &str, question: &str) -> Result<String, Exit> {
     let part = unquoted(typed).trim_end_matches([':', '/']).to_owned();
     match part.contains([':', '/', '=', '?', '&']) {
         true => Err(Exit::failure(format!("give only this part, not a whole address: {question}"))),

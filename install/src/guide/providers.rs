@@ -225,7 +225,7 @@ impl Provider {
     }
 
     /// The store's address and its variables, given an answer for each field.
-    pub fn store(&self, answers: &[String]) -> (String, BTreeMap<String, String>) {
+    pub(crate) fn store(&self, answers: &[String]) -> (String, BTreeMap<String, String>) {
         let fill =
             |address: String, (at, answer): (usize, &String)| address.replace(&format!("{{{at}}}"), answer);
         let parts = answers.iter().enumerate().filter(|(at, _)| self.fields[*at].variable.is_none());

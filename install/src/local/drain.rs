@@ -23,7 +23,7 @@ const UNREADABLE_POLLS: u32 = 5;
 /// Returns once no store is leaving. A removal that the cluster refuses is reported and dropped. If it
 /// `is_awaited`, that is an error, and so is a removal that needs unreadable packs. `given_up` are the labels
 /// of the stores that may go with such packs.
-pub async fn remove_leaving(
+pub(crate) async fn remove_leaving(
     dir: &Path,
     state: &mut State,
     client: &Client,

@@ -7,7 +7,7 @@ use farshore_client::fetch::rate_limit::Limits;
 use farshore_sdk::up::state::State;
 
 /// Applies `--advertise`, `--notify` and `--set`.
-pub fn configure(state: &mut State, args: &SetupArgs) -> Result<(), Exit> {
+pub(crate) fn configure(state: &mut State, args: &SetupArgs) -> Result<(), Exit> {
     if let Some(host) = &args.advertise {
         let is_host = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
         let is_v6 = host.starts_with('[') && host.ends_with(']');

@@ -48,7 +48,7 @@ pub(super) struct Host<'a> {
 }
 
 impl<'a> Host<'a> {
-    pub fn new(
+    pub(crate) fn new(
         dir: &'a Path,
         state: &State,
         targets: Vec<Target>,
@@ -71,7 +71,7 @@ impl<'a> Host<'a> {
     }
 
     /// Returns when a cluster that was started on demand is to stop.
-    pub async fn idle(&self) -> Result<(), Exit> {
+    pub(crate) async fn idle(&self) -> Result<(), Exit> {
         let linger = Duration::from_secs(on_demand::Settings::load(self.dir)?.linger_seconds.into());
         if on_demand::maintained_ms(self.dir).is_none() {
             on_demand::note_maintained(self.dir)?;
@@ -85,7 +85,7 @@ impl<'a> Host<'a> {
     }
 
     /// Answers on the control socket. Returns if another `up` is to take this one's place.
-    pub async fn answer(&self, listener: Option<UnixListener>) {
+    pub(crate) async fn answer(&self, listener: Option<UnixListener>) {
         let Some(listener) = listener else { return std::future::pending().await };
         let mut connections = FuturesUnordered::new();
         let mut recording = pin!(self.keep_recording_presence());

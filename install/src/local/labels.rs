@@ -114,7 +114,7 @@ fn without_label(store: &Store) -> Exit {
 
 /// `home/usb` for `/mnt/usb/farshore`. All directories get one provider, since they may burn together. It differs
 /// from the labels of the `given` stores.
-pub fn of_directory(store: &Store, given: &[String]) -> Option<Region> {
+pub(crate) fn of_directory(store: &Store, given: &[String]) -> Option<Region> {
     if !store.is_directory() {
         return None;
     }

@@ -24,7 +24,7 @@ pub const FILE: &str = "recovery-sheet.txt";
 const STAMP: &str = "Written on ";
 
 /// Brings the stores on the sheet up to date, for a cluster of `setup`.
-pub fn refresh(dir: &Path, state: &State) -> Result<(), Exit> {
+pub(crate) fn refresh(dir: &Path, state: &State) -> Result<(), Exit> {
     save(dir, Some(state), None)
 }
 

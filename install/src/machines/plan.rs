@@ -47,7 +47,7 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    pub async fn new(
+    pub(crate) async fn new(
         dir: &Path,
         roster: &Roster,
         given: &[GivenNode],
@@ -135,7 +135,7 @@ impl Plan {
     }
 
     /// The nodes that must start before the cluster can be asked: the stopped ones, and those that have moved.
-    pub async fn without_quorum(
+    pub(crate) async fn without_quorum(
         dir: &Path,
         roster: &Roster,
         given: &[GivenNode],
@@ -165,18 +165,18 @@ impl Plan {
     }
 
     /// The nodes on a machine that make way for new ones.
-    pub fn displaced_on(&self, login: &Login) -> Vec<&Installed> {
+    fn displaced_on(&self, login: &Login) -> Vec<&Installed> {
         let leavers = self.leavers.iter().filter(|old| self.is_replaced_on(old, login));
         let strays = self.strays.iter().filter(|stray| stray.address.login == *login);
         leavers.map(|old| &old.installed).chain(strays.filter_map(|stray| stray.installed.as_ref())).collect()
     }
 
-    pub fn changes_nodes(&self) -> bool {
+    fn changes_nodes(&self) -> bool {
         !self.additions.is_empty() || !self.removals.is_empty()
     }
 
     /// Whether a node that leaves is down, and makes way for a new one on its machine. That gets its port.
-    pub fn is_replaced_on(&self, old: &Member, login: &Login) -> bool {
+    pub(crate) fn is_replaced_on(&self, old: &Member, login: &Login) -> bool {
         old.address.login == *login
             && !self.nodes.iter().any(|node| {
                 node.id == old.id && node.state.answers() && old.installed.is_active && old.installed.has_data

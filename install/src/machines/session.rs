@@ -53,7 +53,7 @@ pub(super) struct Session {
 
 impl Session {
     /// Copies this program to the machine if that has none which will do, or for an upgrade another one.
-    pub async fn open(
+    pub(crate) async fn open(
         login: &Login,
         account: Account,
         is_upgrade: bool,
@@ -117,7 +117,7 @@ impl Session {
     }
 
     /// Sends a request, and returns its answer. An error names the machine.
-    pub async fn call<T: DeserializeOwned>(&mut self, request: Request) -> Result<T, Exit> {
+    pub(crate) async fn call<T: DeserializeOwned>(&mut self, request: Request) -> Result<T, Exit> {
         // If this fails, so does the reading.
         let _ = self.input.write_all(format!("{}\n", to_value(&request)).as_bytes()).await;
         let answer: Result<T, String> = self.read().await?;
@@ -125,7 +125,7 @@ impl Session {
     }
 
     /// Like [`Session::call`], for a request without an answer.
-    pub async fn ask(&mut self, request: Request) -> Result<(), Exit> {
+    pub(crate) async fn ask(&mut self, request: Request) -> Result<(), Exit> {
         self.call(request).await
     }
 
@@ -144,7 +144,7 @@ impl Session {
     }
 
     /// Waits until the other side has cleaned up.
-    pub async fn close(mut self) {
+    pub(crate) async fn close(mut self) {
         drop(self.input);
         let _ = self.child.wait().await;
     }

@@ -27,12 +27,12 @@ pub(super) struct Survey<'a> {
 }
 
 impl<'a> Survey<'a> {
-    pub fn new(is_upgrade: bool, global: &'a Global) -> Self {
+    pub(crate) fn new(is_upgrade: bool, global: &'a Global) -> Self {
         Survey { global, is_upgrade, machines: BTreeMap::new(), failures: BTreeMap::new() }
     }
 
     /// Warns once of a machine that does not answer.
-    pub async fn try_visit(&mut self, login: &Login) {
+    pub(crate) async fn try_visit(&mut self, login: &Login) {
         if !self.failures.contains_key(login)
             && let Err(exit) = self.visit(login).await
         {
@@ -42,7 +42,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Machines take turns, because `ssh` may ask for a password or about a host key.
-    pub async fn visit(&mut self, login: &Login) -> Result<(), Exit> {
+    pub(crate) async fn visit(&mut self, login: &Login) -> Result<(), Exit> {
         if !self.machines.contains_key(login) {
             let mut session = Session::open(login, Account::Root, self.is_upgrade, self.global).await?;
             let found = session.call(Request::Inspect).await?;
@@ -52,31 +52,31 @@ impl<'a> Survey<'a> {
         Ok(())
     }
 
-    pub fn machines(&self) -> impl Iterator<Item = &Machine> {
+    pub(crate) fn machines(&self) -> impl Iterator<Item = &Machine> {
         self.machines.values()
     }
 
-    pub fn sessions(&mut self) -> impl Iterator<Item = &mut Session> {
+    pub(crate) fn sessions(&mut self) -> impl Iterator<Item = &mut Session> {
         self.machines.values_mut().map(|machine| &mut machine.session)
     }
 
-    pub fn machine(&self, login: &Login) -> Option<&Machine> {
+    pub(crate) fn machine(&self, login: &Login) -> Option<&Machine> {
         self.machines.get(login)
     }
 
-    pub fn session(&mut self, login: &Login) -> Result<&mut Session, Exit> {
+    pub(crate) fn session(&mut self, login: &Login) -> Result<&mut Session, Exit> {
         let session = self.machines.get_mut(login).map(|machine| &mut machine.session);
         session.ok_or_else(|| Exit::failure(format!("ssh cannot reach {login}")))
     }
 
     /// The node that has this data directory, if its machine has answered.
-    pub fn node_at(&self, address: &NodeAddress) -> Option<&Installed> {
+    pub(crate) fn node_at(&self, address: &NodeAddress) -> Option<&Installed> {
         let is_there = |node: &&Installed| node.parsed().is_ok_and(|config| config.data_dir == address.dir);
         self.machine(&address.login)?.found.nodes.iter().find(is_there)
     }
 
     /// Looks at the machines again. One that has stopped answering is dropped with a warning.
-    pub async fn refresh(&mut self) {
+    pub(crate) async fn refresh(&mut self) {
         for (login, machine) in &mut self.machines {
             match machine.session.call(Request::Inspect).await {
                 Ok(found) => machine.found = found,
@@ -89,7 +89,7 @@ impl<'a> Survey<'a> {
         self.machines.retain(|login, _| !self.failures.contains_key(login));
     }
 
-    pub async fn close(self) {
+    pub(crate) async fn close(self) {
         for machine in self.machines.into_values() {
             machine.session.close().await;
         }

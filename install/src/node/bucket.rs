@@ -101,7 +101,7 @@ pub(crate) struct Trial {
 }
 
 impl Trial {
-    pub async fn run(self) -> Result<(), Exit> {
+    pub(crate) async fn run(self) -> Result<(), Exit> {
         let scratch = tempfile::tempdir().map_err(Exit::failure)?;
         for (name, text) in self.keys.to_files(scratch.path()) {
             files::write(&scratch.path().join(name), &text, true)?;

@@ -69,7 +69,7 @@ impl Installed {
         Config::parse(&self.config).map_err(Exit::failure)
     }
 
-    pub fn id(&self) -> Result<NodeId, Exit> {
+    pub(crate) fn id(&self) -> Result<NodeId, Exit> {
         match identify_pem(&self.cert_pem, self.parsed()?.cluster).map_err(Exit::failure)? {
             Caller::Node(id) => Ok(id),
             other => Err(Exit::failure(format!("{} has the certificate of {other}", self.dir.display()))),

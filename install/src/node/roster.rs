@@ -126,7 +126,7 @@ impl Roster {
         Roster { version: VERSION, is_founded, ..Roster::default() }
     }
 
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         match parse_toml::<Roster>(text)? {
             mut roster if roster.version == VERSION => {
                 roster.uncommitted =
@@ -137,7 +137,7 @@ impl Roster {
         }
     }
 
-    pub fn text(&self) -> Result<String, Exit> {
+    pub(crate) fn text(&self) -> Result<String, Exit> {
         Ok(format!("# Written by `farshore setup`.\n{}", toml::to_string(self).map_err(Exit::failure)?))
     }
 
@@ -185,7 +185,7 @@ impl Roster {
     }
 
     /// The same without this computer's aliases.
-    pub fn portable(&self) -> Self {
+    pub(crate) fn portable(&self) -> Self {
         let mut copy = Roster { routes: BTreeMap::new(), ..self.clone() };
         let of_nodes = copy.nodes.iter_mut().filter_map(|node| Some(&mut node.address.as_mut()?.login));
         for login in of_nodes.chain(copy.clients.values_mut()) {

@@ -32,7 +32,7 @@ impl Unit {
     }
 
     /// Writes the unit unless a package has, lets it write to its data directory, and enables it.
-    pub fn install(&self, data_dir: &Path) -> Result<(), Exit> {
+    pub(crate) fn install(&self, data_dir: &Path) -> Result<(), Exit> {
         if run("systemctl", &["cat", &self.0]).is_err() {
             let (name, text) = match self.0.contains('@') {
                 true => {
@@ -92,12 +92,12 @@ impl Unit {
         if lines.is_empty() && !filter.is_empty() { self.log(&[]) } else { lines.join("\n") }
     }
 
-    pub fn is_active(&self) -> bool {
+    pub(crate) fn is_active(&self) -> bool {
         self.control("is-active").is_ok()
     }
 
     /// Runs `systemctl VERB` on it.
-    pub fn control(&self, verb: &str) -> Result<(), Exit> {
+    pub(crate) fn control(&self, verb: &str) -> Result<(), Exit> {
         run("systemctl", &[verb, &self.0]).map(drop)
     }
 
@@ -188,7 +188,7 @@ pub fn check() -> Result<(), Exit> {
 }
 
 /// The ids of the nodes' user and group, which are created if necessary.
-pub fn user() -> Result<(u32, u32), Exit> {
+pub(crate) fn user() -> Result<(u32, u32), Exit> {
     if run("id", &[USER]).is_err() {
         run(
             "/usr/sbin/useradd",

@@ -102,7 +102,7 @@ fn schedule_warnings(job: &Job, now_ms: u64) -> Vec<String> {
 }
 
 /// The next scheduled times.
-pub fn upcoming(calendar: &Schedule, now_ms: u64) -> Vec<u64> {
+pub(crate) fn upcoming(calendar: &Schedule, now_ms: u64) -> Vec<u64> {
     let next = |at: &u64| calendar.after(*at, &offset);
     std::iter::successors(next(&now_ms), next).take(RUNS_AHEAD).collect()
 }

@@ -277,12 +277,12 @@ pub enum Hook {
 impl Hook {
     pub const ALL: [Hook; 5] = [Hook::Condition, Hook::Before, Hook::After, Hook::Failed, Hook::Finally];
 
-    pub fn key(self) -> &'static str {
+    pub(crate) fn key(self) -> &'static str {
         ["condition", "before", "after", "failed", "finally"][self as usize]
     }
 
     /// Whether it runs to its end in any case.
-    pub fn is_cleanup(self) -> bool {
+    pub(crate) fn is_cleanup(self) -> bool {
         matches!(self, Hook::Failed | Hook::Finally)
     }
 }
@@ -322,18 +322,13 @@ fn some_duration<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>,
 }
 
 impl Config {
-    /// Reads and validates a configuration file.
-    pub fn read(path: &Path) -> Result<Self, Exit> {
-        ConfigFile::read(path).map(Config::from)
-    }
-
     pub fn parse(text: &str) -> Result<Self, String> {
         ConfigFile::parse(text).map(Config::from)
     }
 }
 
 /// The error for a configuration file that does not parse.
-pub fn invalid(path: &Path, why: &str) -> Exit {
+pub(crate) fn invalid(path: &Path, why: &str) -> Exit {
     Exit::failure(format!("{}: {}", path.display(), why.trim().replace('\n', " ")))
 }
 
@@ -513,7 +508,7 @@ impl Job {
         if self.keep.is_empty() { None } else { parse_forget(forget_args(self, snapshot)) }
     }
 
-    pub fn promised_ms(&self) -> Option<u64> {
+    pub(crate) fn promised_ms(&self) -> Option<u64> {
         self.promised.map(|promised| promised.as_millis() as u64)
     }
 
@@ -527,17 +522,12 @@ impl Job {
 
     /// Longest time between two scans of watched paths. Change notifications can be missed, and the
     /// promised interval needs a backup even without changes.
-    pub fn rescan_interval(&self) -> Duration {
+    pub(crate) fn rescan_interval(&self) -> Duration {
         self.promised.map_or(RESCAN_INTERVAL, |promised| RESCAN_INTERVAL.min(promised / 2))
     }
 
-    /// The released name of `rescan_interval`.
-    pub fn look_again(&self) -> Duration {
-        self.rescan_interval()
-    }
-
     /// The timing of the job's backups, if it has a schedule.
-    pub fn plan(&self) -> Result<Option<Plan>, String> {
+    pub(crate) fn plan(&self) -> Result<Option<Plan>, String> {
         let Some(text) = &self.schedule else { return Ok(None) };
         let calendar = text.parse().map_err(|e| format!("job {}: {e}", self.name))?;
         let jitter_ms = self.jitter.as_millis() as u64;
@@ -546,7 +536,7 @@ impl Job {
     }
 
     /// The timing of the job's restore drills, if it has any.
-    pub fn drill_plan(&self) -> Result<Option<Plan>, String> {
+    pub(crate) fn drill_plan(&self) -> Result<Option<Plan>, String> {
         let Some(drill) = &self.drill else { return Ok(None) };
         let calendar = drill.schedule.parse().map_err(|e| format!("drill of job {}: {e}", self.name))?;
         Ok(Some(Plan { calendar, jitter_ms: 0, run_missed: true, seed: self.seed("drill") }))
@@ -554,7 +544,7 @@ impl Job {
 }
 
 /// The arguments of a job's backup. `further` comes last, so it overrides the job's flags.
-pub fn backup_args(job: &Job, further: &[&str]) -> Vec<OsString> {
+pub(crate) fn backup_args(job: &Job, further: &[&str]) -> Vec<OsString> {
     // After `--` comes a command whose output is backed up.
     let end = job.flags.iter().position(|flag| flag == "--").unwrap_or(job.flags.len());
     let (flags, command) = job.flags.split_at(end);

@@ -95,7 +95,7 @@ pub(crate) struct Lease<'a> {
 }
 
 impl<'a> Lease<'a> {
-    pub fn new(job: &Job, global: &'a Global) -> Self {
+    pub(crate) fn new(job: &Job, global: &'a Global) -> Self {
         let name = cluster_name(job, global);
         let run = random(&OsEntropy);
         let promised_ms = job.promised_ms();
@@ -114,7 +114,7 @@ impl<'a> Lease<'a> {
         self.connection.lock().expect("lock poisoned")
     }
 
-    pub async fn connect(&self) -> Result<(Client, RepoId), Exit> {
+    pub(crate) async fn connect(&self) -> Result<(Client, RepoId), Exit> {
         if let Some(connection) = self.connection().clone() {
             return Ok(connection);
         }
@@ -124,12 +124,12 @@ impl<'a> Lease<'a> {
     }
 
     /// Also ends the renewal of the lease.
-    pub fn disconnect(&self) {
+    pub(crate) fn disconnect(&self) {
         self.connection().take();
     }
 
     /// Returns whether another run holds the lease.
-    pub async fn report(&self, report: JobReport) -> Result<bool, Exit> {
+    pub(crate) async fn report(&self, report: JobReport) -> Result<bool, Exit> {
         let (client, repo) = self.connect().await?;
         let taken_until = client.operator()?.report_job(repo, &self.name, report).await?;
         if !self.is_known.swap(true, Ordering::Relaxed)
@@ -171,18 +171,18 @@ impl<'a> Lease<'a> {
     }
 
     /// Whether the cluster is known to apply retention to the job's repository.
-    pub async fn has_retention(&self) -> bool {
+    pub(crate) async fn has_retention(&self) -> bool {
         let Ok((client, repo)) = self.connect().await else { return false };
         settings::has_retention(&client, repo).await.unwrap_or(false)
     }
 
     /// Whether the cluster takes reports on this job. It refuses another client's, and too many.
-    pub fn is_known(&self) -> bool {
+    pub(crate) fn is_known(&self) -> bool {
         self.is_known.load(Ordering::Relaxed)
     }
 
     /// Returns whether another run holds the lease. Fails only if the cluster cannot be reached.
-    pub async fn acquire(&self) -> Result<bool, Exit> {
+    pub(crate) async fn acquire(&self) -> Result<bool, Exit> {
         self.connect().await?;
         let begin = JobReport::Begin { run: self.run, for_ms: LEASE_MS, promised_ms: self.promised_ms };
         let warn = |exit: &Exit| tracing::warn!(job = %self.name, error = %exit.message, "cannot acquire the job's lease");
@@ -190,7 +190,7 @@ impl<'a> Lease<'a> {
     }
 
     /// Runs `work`, and meanwhile renews the lease whenever there is a connection.
-    pub async fn renew_during<T>(&self, work: impl Future<Output = T>) -> T {
+    pub(crate) async fn renew_during<T>(&self, work: impl Future<Output = T>) -> T {
         let renewed = async {
             loop {
                 tokio::time::sleep(RENEW_INTERVAL).await;

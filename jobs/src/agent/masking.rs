@@ -48,7 +48,7 @@ const PASSWORD_OPTIONS: [(&str, &str); 7] = [
 pub(crate) struct Secrets(BTreeSet<String>);
 
 impl Secrets {
-    pub fn of(job: &Job) -> Self {
+    pub(crate) fn of(job: &Job) -> Self {
         let hooks =
             Vec::from_iter(Hook::ALL.into_iter().filter_map(|hook| job.hooks.get(hook)).map(String::from));
         let dump = Vec::from_iter(job.flags.iter().skip_while(|flag| *flag != "--").cloned());
@@ -141,7 +141,7 @@ impl Secrets {
     }
 
     /// Also masks the passwords that the text itself shows to be such.
-    pub fn mask(&self, text: &str) -> String {
+    pub(crate) fn mask(&self, text: &str) -> String {
         let mut is_hidden = vec![false; text.len()];
         let secrets = self.0.iter().map(String::as_str).chain(passwords_in(text));
         for secret in secrets.filter(|secret| secret.len() >= SECRET_BYTES_MIN) {
@@ -166,7 +166,7 @@ impl Secrets {
     }
 
     /// For a recorded cause, which an earlier release has not masked. Its first words are the agent's own.
-    pub fn mask_cause(&self, cause: &str) -> String {
+    pub(crate) fn mask_cause(&self, cause: &str) -> String {
         cause.split_once(": ").map_or(cause.into(), |(what, said)| format!("{what}: {}", self.mask(said)))
     }
 }

@@ -43,7 +43,7 @@ pub(super) struct Ended {
 
 impl Ended {
     /// The error for a failure: `what` happened, then what the process said.
-    pub fn because(&self, what: &str) -> Exit {
+    pub(crate) fn because(&self, what: &str) -> Exit {
         Exit::code(
             self.code,
             if self.tail.is_empty() { what.into() } else { format!("{what}: {}", self.tail) },

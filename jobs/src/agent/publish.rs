@@ -110,14 +110,14 @@ pub(crate) struct Publisher<'a> {
 }
 
 impl<'a> Publisher<'a> {
-    pub fn new(config: &'a ConfigFile, mut of_machine: Vec<Finding>) -> Self {
+    pub(crate) fn new(config: &'a ConfigFile, mut of_machine: Vec<Finding>) -> Self {
         of_machine.extend(Identity::question(&config.state));
         of_machine.extend(undelivered_by(config, ""));
         Publisher { config, of_machine }
     }
 
     /// Returns false if the cluster has not answered. A cluster that runs on demand has no other operator.
-    pub async fn publish(&self, job: &Job, global: &Global, results: &Results) -> bool {
+    pub(crate) async fn publish(&self, job: &Job, global: &Global, results: &Results) -> bool {
         if local_cluster::on_demand(global.profile()).is_some() {
             return true;
         }

@@ -47,7 +47,7 @@ pub(super) struct Active<'a> {
 }
 
 impl<'a> Runner<'a> {
-    pub fn new(agent: &'a Agent, config: &'a ConfigFile, job: &'a Job) -> Self {
+    pub(crate) fn new(agent: &'a Agent, config: &'a ConfigFile, job: &'a Job) -> Self {
         let mut global = config.global(&agent.global, job);
         let environment = saved_environment(job);
         if job.environment_file.is_some() && agent.scope == Scope::Requested {
@@ -57,7 +57,7 @@ impl<'a> Runner<'a> {
         Runner { agent, config, job, global, environment_error: environment.err() }
     }
 
-    pub fn begin(&self, kind: Kind, turn: Turn<'a>) -> Active<'a> {
+    pub(crate) fn begin(&self, kind: Kind, turn: Turn<'a>) -> Active<'a> {
         let echoes = self.agent.scope == Scope::Service || !self.global.quiet && !self.global.json;
         self.config.state_of(self.job).cancel_request().take();
         let log = self.config.state_of(self.job).run_records().begin(kind, echoes);
@@ -65,7 +65,7 @@ impl<'a> Runner<'a> {
     }
 
     /// Resolves when the agent stops, or the run is cancelled.
-    pub async fn stopped(&self, run: Option<&Active<'_>>) {
+    pub(crate) async fn stopped(&self, run: Option<&Active<'_>>) {
         let cancelled = async {
             let run = run?;
             let request = self.config.state_of(self.job).cancel_request();
@@ -83,7 +83,7 @@ impl<'a> Runner<'a> {
 
     /// Resolves with the failure of a run that makes no progress, once its job is due again. A dump may be
     /// silent for as long as a hook may take.
-    pub async fn hung(&self, run: &Active<'_>) -> Exit {
+    pub(crate) async fn hung(&self, run: &Active<'_>) -> Exit {
         let is_due = |mut since_ms: u64, now_ms: u64| {
             let config = self.agent.config();
             let plan = config.job(self.job.name.as_str()).unwrap_or(self.job).plan().ok().flatten();
@@ -100,7 +100,7 @@ impl<'a> Runner<'a> {
         ))
     }
 
-    pub fn was_stopped(&self, run: &Active) -> bool {
+    pub(crate) fn was_stopped(&self, run: &Active) -> bool {
         self.agent.is_stopping() || run.was_cancelled()
     }
 
@@ -157,7 +157,7 @@ impl<'a> Runner<'a> {
     }
 
     /// Runs a `farshore` command until it ends, the run is stopped, or `enough` resolves.
-    pub async fn farshore(
+    pub(crate) async fn farshore(
         &self,
         args: Vec<OsString>,
         run: &Active<'_>,
@@ -174,7 +174,7 @@ impl<'a> Runner<'a> {
     }
 
     /// Like [`Self::farshore`], but only `stop` or a hang ends the command.
-    pub async fn farshore_until(
+    pub(crate) async fn farshore_until(
         &self,
         args: Vec<OsString>,
         run: &Active<'_>,
@@ -204,7 +204,7 @@ impl<'a> Runner<'a> {
     }
 
     /// What a due run must wait for, if anything. A condition that cannot be run is an error.
-    pub async fn waits_for(&self) -> Result<Option<&'static str>, Exit> {
+    pub(crate) async fn waits_for(&self) -> Result<Option<&'static str>, Exit> {
         if self.job.on_ac_power && os::is_on_battery() {
             return Ok(Some("mains power"));
         }
@@ -214,7 +214,7 @@ impl<'a> Runner<'a> {
         }
     }
 
-    pub async fn hook(
+    pub(crate) async fn hook(
         &self,
         hook: Hook,
         env: &[(&str, String)],
@@ -230,7 +230,7 @@ impl<'a> Runner<'a> {
     }
 
     /// Whether the stores are there only between the job's hooks.
-    pub fn attaches_stores(&self) -> bool {
+    pub(crate) fn attaches_stores(&self) -> bool {
         self.job.hooks.before.is_some() && self.agent.store.results(&self.job.name).attaches_stores
     }
 
@@ -275,7 +275,7 @@ impl<'a> Runner<'a> {
 }
 
 impl Active<'_> {
-    pub fn was_cancelled(&self) -> bool {
+    pub(crate) fn was_cancelled(&self) -> bool {
         self.was_cancelled.get()
     }
 }

@@ -238,7 +238,7 @@ fn systemd(words: &[&str]) -> Option<Schedule> {
 }
 
 /// The UTC offset of the local time zone, in minutes, at a Unix time in milliseconds.
-pub fn local_offset_minutes(ms: u64) -> i64 {
+pub(crate) fn local_offset_minutes(ms: u64) -> i64 {
     farshore_client::local::utc_offset_min(ms).unwrap_or(0).into()
 }
 
@@ -250,7 +250,7 @@ fn zone_offset_minutes(zone: &TimeZone, ms: u64) -> i64 {
 impl Schedule {
     /// The first scheduled time after `ms`, both in Unix milliseconds. `None` if there is none for
     /// years.
-    pub fn after(&self, ms: u64, offset: Offset<'_>) -> Option<u64> {
+    pub(crate) fn after(&self, ms: u64, offset: Offset<'_>) -> Option<u64> {
         let in_zone = |ms: u64| match &self.zone {
             Some(zone) => zone_offset_minutes(zone, ms),
             None => offset(ms),
@@ -326,7 +326,7 @@ pub(super) mod tests {
     use farshore_core::units::{parse_date, rfc3339};
 
     /// Central Europe in 2026: summer time from 29 March, 01:00 UTC, to 25 October, 01:00 UTC.
-    pub fn berlin(ms: u64) -> i64 {
+    pub(crate) fn berlin(ms: u64) -> i64 {
         let at = |date| parse_date(date).unwrap() + 3_600_000;
         if (at("2026-03-29")..at("2026-10-25")).contains(&ms) { 120 } else { 60 }
     }

@@ -52,11 +52,11 @@ pub(super) struct Activity {
 }
 
 impl Activity {
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.jobs == Some(self.waiting)
     }
 
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.is_idle() && !self.has_news
     }
 }
@@ -79,7 +79,7 @@ enum Action {
 
 impl Scheduler {
     /// Runs the jobs until the agent stops. Each takes up a new configuration between its own runs.
-    pub async fn run(&self) {
+    pub(crate) async fn run(&self) {
         let mut names = BTreeSet::new();
         let mut jobs = FuturesUnordered::new();
         let mut config = self.agent.config.subscribe();
@@ -100,7 +100,7 @@ impl Scheduler {
     }
 
     /// Returns whether the cluster needs a check because of the runs that have ended since the last call.
-    pub fn take_news(&self) -> bool {
+    pub(crate) fn take_news(&self) -> bool {
         let needs_check = self.activity.borrow().needs_check;
         self.activity.send_modify(|activity| (activity.has_news, activity.needs_check) = (false, false));
         needs_check

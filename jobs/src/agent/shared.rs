@@ -72,7 +72,7 @@ fn config_subject() -> Subject {
 }
 
 /// A job, as findings name it.
-pub fn subject(job: &Job, global: &Global) -> Subject {
+pub(crate) fn subject(job: &Job, global: &Global) -> Subject {
     Subject::job(job.name.as_str(), global.repo.as_deref().unwrap_or_default())
 }
 
@@ -95,24 +95,24 @@ pub(super) fn hold(scope: Scope, config: &ConfigFile, typed: &Global) -> Duratio
 }
 
 impl Agent {
-    pub fn config(&self) -> Arc<ConfigFile> {
+    pub(crate) fn config(&self) -> Arc<ConfigFile> {
         self.config.borrow().clone()
     }
 
-    pub fn is_stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         *self.stop.borrow()
     }
 
-    pub async fn stopped(&self) {
+    pub(crate) async fn stopped(&self) {
         let _ = self.stop.subscribe().wait_for(|stop| *stop).await;
     }
 
-    pub fn postpone_publishing(&self) {
+    pub(crate) fn postpone_publishing(&self) {
         self.publish_at.set(Instant::now() + PUBLISH_RETRY);
     }
 
     /// Masks the causes that an earlier release has left for the notifications and for the cluster's status.
-    pub fn mask_earlier_causes(&self) {
+    pub(crate) fn mask_earlier_causes(&self) {
         let config = self.config();
         let all = Vec::from_iter(config.jobs.iter().map(Secrets::of));
         let mask = |text: &str| all.iter().fold(text.to_owned(), |text, secrets| secrets.mask_cause(&text));
@@ -122,13 +122,13 @@ impl Agent {
         }
     }
 
-    pub fn config_findings(&self) -> Vec<Finding> {
+    pub(crate) fn config_findings(&self) -> Vec<Finding> {
         Vec::from_iter(self.config_error.borrow().as_ref().map(invalid_config))
     }
 
     /// Passes the findings of the jobs to the notifier. A missed promise is new only if `is_late` holds for
     /// its job, since a backup may be about to meet it.
-    pub fn observe_jobs(&self, is_late: impl Fn(&Job) -> bool) {
+    pub(crate) fn observe_jobs(&self, is_late: impl Fn(&Job) -> bool) {
         let config = self.config();
         let now = self.clock.now_ms();
         let mut found = self.config_findings();

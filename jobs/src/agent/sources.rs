@@ -25,7 +25,7 @@ const MAY_BE_EMPTY: &str = "if that is expected, give the job --may-be-empty, or
 /// The part of a backup's JSON summary that the agent needs.
 #[derive(Deserialize, Default, Clone)]
 #[serde(default)]
-pub struct BackupSummary {
+pub(crate) struct BackupSummary {
     pub snapshot_id: Option<String>,
     pub(super) snapshot_time_ms: Option<u64>,
     pub collapsed: bool,
@@ -51,7 +51,7 @@ pub(super) struct Durability {
 
 impl BackupSummary {
     /// The snapshot that the backup saved or, if nothing had changed, its parent.
-    pub fn snapshot(&self) -> Option<SnapshotId> {
+    pub(crate) fn snapshot(&self) -> Option<SnapshotId> {
         self.snapshot_id.as_ref().or(self.parent.as_ref())?.parse().ok()
     }
 }
@@ -69,7 +69,7 @@ pub(super) async fn check_before(job: &Job, store: &Store) -> Result<(), String>
 }
 
 /// Checks a run by its backup summary. Unless it has failed, records which sources had data.
-pub async fn check(job: &Job, summary: &BackupSummary, store: &Store) -> Result<(), String> {
+pub(crate) async fn check(job: &Job, summary: &BackupSummary, store: &Store) -> Result<(), String> {
     let all = (job.clone(), summary.clone(), store.sources_with_data(&job.name));
     let scan = tokio::task::spawn_blocking(move || check_saved(&all.0, &all.1, &all.2));
     store.set_sources_with_data(&job.name, scan.await.map_err(|error| error.to_string())??);

@@ -12,7 +12,7 @@ pub(super) struct Speed(VecDeque<(u64, u64)>);
 
 impl Speed {
     /// Returns the bytes per second.
-    pub fn record(&mut self, now_ms: u64, bytes: u64) -> Option<u64> {
+    pub(crate) fn record(&mut self, now_ms: u64, bytes: u64) -> Option<u64> {
         while self.0.get(1).is_some_and(|(at_ms, _)| now_ms.saturating_sub(*at_ms) >= WINDOW_MS) {
             self.0.pop_front();
         }

@@ -24,16 +24,16 @@ pub(super) enum Outcome {
 }
 
 impl Outcome {
-    pub fn failure(&self) -> Option<&Exit> {
+    pub(crate) fn failure(&self) -> Option<&Exit> {
         if let Outcome::RetentionFailed(exit) | Outcome::Failed(exit) = self { Some(exit) } else { None }
     }
 
-    pub fn is_saved(&self) -> bool {
+    pub(crate) fn is_saved(&self) -> bool {
         matches!(self, Outcome::Saved | Outcome::RetentionFailed(_))
     }
 
     /// The error that the run's record gets.
-    pub fn error(&self) -> Option<Exit> {
+    pub(crate) fn error(&self) -> Option<Exit> {
         match self {
             Outcome::Cancelled => Some(Exit::code(exit::INTERRUPTED, "it was cancelled")),
             Outcome::Elsewhere => Some(Exit::failure(ELSEWHERE)),
@@ -42,7 +42,7 @@ impl Outcome {
     }
 
     /// The code that hooks get.
-    pub fn code(&self) -> u8 {
+    pub(crate) fn code(&self) -> u8 {
         if self.is_saved() { exit::OK } else { self.error().map_or(exit::OK, |exit| exit.code) }
     }
 }
@@ -100,7 +100,7 @@ pub(super) struct RunState {
 
 impl RunState {
     /// A broken `condition` is only reported.
-    pub fn new(shape: Shape, condition: Result<(), Exit>) -> Self {
+    pub(crate) fn new(shape: Shape, condition: Result<(), Exit>) -> Self {
         let first = if shape.is_shared { Step::Lease } else { Step::Before };
         let (step, outcome) = match condition {
             Ok(()) => (first, Outcome::Saved),
@@ -118,7 +118,7 @@ impl RunState {
     }
 
     /// Goes on to the next step. Returns a fault that does not decide the outcome.
-    pub fn advance(&mut self, event: Event, is_cancelled: bool) -> Option<Exit> {
+    pub(crate) fn advance(&mut self, event: Event, is_cancelled: bool) -> Option<Exit> {
         use Step::*;
         let step = self.step?;
         let mut warning = None;
@@ -199,7 +199,7 @@ impl RunState {
     }
 
     /// Notes the outcome of run `number`, which has ended at `now_ms`.
-    pub fn conclude(&self, results: &mut Results, number: u64, was_stopped: bool, now_ms: u64) {
+    pub(crate) fn conclude(&self, results: &mut Results, number: u64, was_stopped: bool, now_ms: u64) {
         if !matches!(self.outcome, Outcome::Elsewhere) {
             results.failure = self
                 .outcome

@@ -38,7 +38,7 @@ pub(super) struct Turn<'a> {
 
 impl Turns {
     /// Waits until fewer than `at_once` jobs hold this one up.
-    pub async fn take(&self, job: &Name, has_hooks: bool, at_once: usize) -> Turn<'_> {
+    pub(crate) async fn take(&self, job: &Name, has_hooks: bool, at_once: usize) -> Turn<'_> {
         self.0.borrow_mut().push(Entry { job: job.clone(), has_hooks, progressed: None, is_bounded: false });
         let turn = Turn { turns: self, job: job.clone() };
         if !self.is_next(job, at_once) {
@@ -63,12 +63,12 @@ impl Turns {
         all.iter().find(may_start).is_some_and(|next| next.job == *job)
     }
 
-    pub fn running(&self) -> usize {
+    pub(crate) fn running(&self) -> usize {
         self.0.borrow().iter().filter(|entry| entry.progressed.is_some()).count()
     }
 
     /// For how long a job's run has made no progress, if that is too long.
-    pub fn stalled(&self, job: &Name) -> Option<Duration> {
+    pub(crate) fn stalled(&self, job: &Name) -> Option<Duration> {
         let all = self.0.borrow();
         let entry = all.iter().find(|entry| entry.job == *job && !entry.is_bounded)?;
         Some(entry.progressed?.elapsed()).filter(|idle| *idle >= STALLED)
@@ -77,7 +77,7 @@ impl Turns {
 
 impl Turn<'_> {
     /// Records progress. A bounded step has a time limit of its own, and so never counts as stalled.
-    pub fn progress(&self, is_bounded: bool) {
+    pub(crate) fn progress(&self, is_bounded: bool) {
         for entry in self.turns.0.borrow_mut().iter_mut().filter(|entry| entry.job == self.job) {
             (entry.progressed, entry.is_bounded) = (Some(Instant::now()), is_bounded);
         }
@@ -85,7 +85,7 @@ impl Turn<'_> {
 
     /// Resolves once the run has made no progress for `patience`, and its job has become due meanwhile. `is_due`
     /// gets the time of the last progress and the present one. Returns how long it has made none.
-    pub async fn hung(
+    pub(crate) async fn hung(
         &self,
         patience: Duration,
         clock: &dyn WallClock,

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 /// Tracks the changes that no backup has covered yet.
-pub struct Changes {
+pub(crate) struct Changes {
     paths: Vec<PathBuf>,
     /// Changes below these paths are ignored.
     ignored: Vec<PathBuf>,
@@ -116,7 +116,12 @@ fn is_full(error: &notify::Error) -> bool {
 impl Changes {
     /// Tracks `paths` from the first backup on, ignoring `ignored` and rescanning every
     /// `rescan_interval`. Earlier changes are unknown, so a backup is pending from the start.
-    pub fn new(paths: &[PathBuf], ignored: Vec<PathBuf>, watch: &Watch, rescan_interval: Duration) -> Self {
+    pub(crate) fn new(
+        paths: &[PathBuf],
+        ignored: Vec<PathBuf>,
+        watch: &Watch,
+        rescan_interval: Duration,
+    ) -> Self {
         let now = Instant::now();
         let Watch { quiet, at_most } = *watch;
         let paths = paths.to_vec();
@@ -137,12 +142,12 @@ impl Changes {
     }
 
     /// Stays out of the mounts that this backup does not read.
-    pub fn within(self, sources: Sources) -> Self {
+    pub(crate) fn within(self, sources: Sources) -> Self {
         Changes { sources, ..self }
     }
 
     /// Waits for the next change. Cancel-safe.
-    pub async fn next(&mut self) {
+    pub(crate) async fn next(&mut self) {
         let notifications = match &mut self.notifications {
             Some(notifications) => notifications.changes.recv().await,
             None => None,
@@ -157,13 +162,13 @@ impl Changes {
 
     /// When to back up: after a quiet period, after `at_most` of continuous changes, or at the next
     /// rescan.
-    pub fn due(&self) -> Instant {
+    pub(crate) fn due(&self) -> Instant {
         let due = self.pending.map(|(first, last)| (last + self.quiet).min(first + self.at_most));
         due.map_or(self.next_scan, |due| due.min(self.next_scan))
     }
 
     /// Clears the pending changes, because a backup is starting.
-    pub async fn start_backup(&mut self) {
+    pub(crate) async fn start_backup(&mut self) {
         let has_gaps =
             self.notifications.as_ref().is_some_and(|watched| watched.has_gaps.load(Ordering::Relaxed));
         let is_old =
@@ -195,7 +200,7 @@ impl Changes {
     }
 
     /// Marks changes as pending again, because the backup failed.
-    pub fn mark_pending(&mut self) {
+    pub(crate) fn mark_pending(&mut self) {
         let now = Instant::now();
         self.pending.get_or_insert((now, now));
     }

@@ -37,7 +37,7 @@ impl Filter {
         self.states.is_empty() && self.names.is_empty()
     }
 
-    pub fn selects(&self, row: &MachineBackup) -> bool {
+    pub(crate) fn selects(&self, row: &MachineBackup) -> bool {
         let is_named = |pattern: &Pattern| {
             let job = row.known.as_ref().map(|known| known.job.name.as_str());
             [&*row.machine, &*row.repository]

@@ -26,7 +26,7 @@ pub(super) struct Recorded<'a> {
 }
 
 impl<'a> Recorded<'a> {
-    pub fn parse(record: &'a Record) -> Result<Self, Exit> {
+    pub(crate) fn parse(record: &'a Record) -> Result<Self, Exit> {
         let unreadable = |why: &str| {
             Exit::failure(format!(
                 "the jobs of {} cannot be read, and may need a later release: {why}",
@@ -39,7 +39,7 @@ impl<'a> Recorded<'a> {
     }
 
     /// Adds the jobs that `file` lacks to its document, and returns their names.
-    pub fn add_jobs(&self, document: &mut DocumentMut, file: &JobsFile) -> Result<Vec<Name>, Exit> {
+    pub(crate) fn add_jobs(&self, document: &mut DocumentMut, file: &JobsFile) -> Result<Vec<Name>, Exit> {
         // Jobs may be written as an array of inline tables.
         let tables = self.document.get("job").cloned().and_then(|jobs| jobs.into_array_of_tables().ok());
         let mut added = Vec::new();
@@ -70,7 +70,7 @@ impl<'a> Recorded<'a> {
     }
 
     /// On a machine that has snapshots of its own, a recovered job goes on under its old host name.
-    pub fn keep_host(&self, document: &mut DocumentMut, job: &Job) -> Result<(), Exit> {
+    pub(crate) fn keep_host(&self, document: &mut DocumentMut, job: &Job) -> Result<(), Exit> {
         let own = Identity::machine(&job.state);
         if lease::host(job) == own && self.record.host != own {
             let disks = job.backup().and_then(|args| disk_source::parse(&args).ok()?);
@@ -103,7 +103,7 @@ impl<'a> Recorded<'a> {
     }
 
     /// Adds the settings for all jobs that the document lacks. Returns the secrets that must be given again.
-    pub fn add_settings(&self, document: &mut DocumentMut, file: &JobsFile) -> Vec<String> {
+    pub(crate) fn add_settings(&self, document: &mut DocumentMut, file: &JobsFile) -> Vec<String> {
         for key in ["at_once", "notify_after", "summary"] {
             let value = if document.contains_key(key) {
                 None
@@ -121,7 +121,7 @@ impl<'a> Recorded<'a> {
     }
 
     /// Gives a cluster on this machine its targets, unless it has some. Returns the same as `add_settings`.
-    pub fn add_cluster_targets(&self, global: &Global) -> Result<Vec<String>, Exit> {
+    pub(crate) fn add_cluster_targets(&self, global: &Global) -> Result<Vec<String>, Exit> {
         let (targets, mut missing) =
             with_passwords(&Target::from_saved(&self.record.cluster_notify)?, "setup");
         if targets.is_empty() {

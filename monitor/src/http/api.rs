@@ -36,7 +36,7 @@ use std::time::Duration;
 
 /// The state shared by all requests.
 #[derive(Clone)]
-pub struct Api {
+pub(crate) struct Api {
     pub routes: farshore_node::rpc::Routes,
     pub node: NodeId,
     /// The node's TLS configuration, for the certificate metric.
@@ -46,20 +46,20 @@ pub struct Api {
 }
 
 /// The state of one request: in-process gRPC services that act as its caller.
-pub struct Handler {
+pub(crate) struct Handler {
     services: InProcess,
     node: NodeId,
     tls: Option<Arc<Tls>>,
 }
 
 impl Api {
-    pub fn handler_for(self, caller: Caller) -> Handler {
+    pub(crate) fn handler_for(self, caller: Caller) -> Handler {
         Handler { services: InProcess { routes: self.routes, caller }, node: self.node, tls: self.tls }
     }
 }
 
 /// A successful response.
-pub enum Reply {
+pub(crate) enum Reply {
     Json(Value),
     Text(String),
     /// The operation outlasted the request timeout and continues in the background.
@@ -67,7 +67,7 @@ pub enum Reply {
 }
 
 /// An error response.
-pub struct HttpError {
+pub(crate) struct HttpError {
     pub code: StatusCode,
     pub message: String,
 }
@@ -103,7 +103,7 @@ type Outcome = Result<Reply, HttpError>;
 /// Handles a request, given the value of the path's parameter.
 type Run = fn(Handler, String) -> BoxFuture<'static, Outcome>;
 
-pub struct Route {
+pub(crate) struct Route {
     pub endpoint: Endpoint,
     pub run: Run,
 }
@@ -121,7 +121,7 @@ const fn body<T: schemars::JsonSchema>(name: &'static str) -> Option<Body> {
 }
 
 /// Every route. Both the router and the OpenAPI description are built from this table.
-pub const ROUTES: &[Route] = &[
+pub(crate) const ROUTES: &[Route] = &[
     get("/healthz", "Liveness probe", body::<Alive>("alive"), |_, _| {
         Box::pin(async { json(Alive { alive: true }) })
     }),
@@ -179,7 +179,7 @@ impl Handler {
     }
 
     /// The fleet of the cluster that `report` is about.
-    pub async fn fleet(&self, report: &Report) -> Result<Fleet, HttpError> {
+    pub(crate) async fn fleet(&self, report: &Report) -> Result<Fleet, HttpError> {
         let jobs = self.catalogue().list_jobs(wire::ListJobsRequest::default()).await?;
         self.fleet_with(jobs.into_inner(), report).await
     }
@@ -196,7 +196,7 @@ impl Handler {
         Ok(fleet)
     }
 
-    pub async fn report(&self) -> Result<Report, HttpError> {
+    pub(crate) async fn report(&self) -> Result<Report, HttpError> {
         let facts = self.facts().await?;
         let reply = self.admin().status(StatusRequest {}).await?.into_inner();
         let (status, mut details) = detailed_status_of(reply)?;

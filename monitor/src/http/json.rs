@@ -16,7 +16,7 @@ pub struct ErrorBody {
 
 /// The liveness of the process.
 #[derive(Serialize, JsonSchema)]
-pub struct Alive {
+pub(crate) struct Alive {
     /// Always true.
     #[schemars(extend("const" = true))]
     pub alive: bool,
@@ -24,7 +24,7 @@ pub struct Alive {
 
 /// The readiness of the node. A node that is not ready answers with an error instead.
 #[derive(Serialize, JsonSchema)]
-pub struct Ready {
+pub(crate) struct Ready {
     /// Always true.
     #[schemars(extend("const" = true))]
     pub ready: bool,
@@ -34,7 +34,7 @@ pub struct Ready {
 
 /// An operation that continues in the background.
 #[derive(Serialize, JsonSchema)]
-pub struct Accepted {
+pub(crate) struct Accepted {
     /// Always true.
     #[schemars(extend("const" = true))]
     pub begun: bool,
@@ -42,14 +42,14 @@ pub struct Accepted {
 
 /// The state of the background scrub.
 #[derive(Serialize, JsonSchema)]
-pub struct Scrub {
+pub(crate) struct Scrub {
     /// Whether the background scrub is paused.
     pub paused: bool,
 }
 
 /// A finished catalogue export.
 #[derive(Serialize, JsonSchema)]
-pub struct Export {
+pub(crate) struct Export {
     /// Export id, in hexadecimal.
     pub id: String,
     /// Size in bytes.
@@ -79,7 +79,7 @@ struct Losses {
 }
 
 impl Repository {
-    pub fn new(repo: &wire::Repository) -> Self {
+    pub(crate) fn new(repo: &wire::Repository) -> Self {
         let wire::Policy { regions, nodes, providers, .. } = repo.policy.unwrap_or_default();
         Repository {
             id: hex(&repo.id),
@@ -110,7 +110,7 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    pub fn new(snapshot: &wire::Snapshot, settings: &wire::RepositorySettings) -> Self {
+    pub(crate) fn new(snapshot: &wire::Snapshot, settings: &wire::RepositorySettings) -> Self {
         let marks = snapshot.marks.unwrap_or_default();
         let repository_lock =
             settings.lock.map(|lock| RepoLock::from(lock).of(snapshot.committed_ms).until_ms);
@@ -128,7 +128,7 @@ impl Snapshot {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct Job {
+pub(crate) struct Job {
     /// Name of the repository.
     repo: String,
     /// Name of the job.
@@ -146,7 +146,7 @@ pub struct Job {
 }
 
 impl Job {
-    pub fn new(known: wire::KnownJob) -> Self {
+    pub(crate) fn new(known: wire::KnownJob) -> Self {
         let job = known.job.unwrap_or_default();
         Job {
             repo: known.repo_name,

@@ -49,7 +49,7 @@ fn seconds(ms: u64) -> f64 {
 }
 
 /// The metrics of the node `own`, which include those of the cluster if it is the leader.
-pub fn text(report: &Report, own: NodeId, jobs: &[KnownJob]) -> String {
+pub(crate) fn text(report: &Report, own: NodeId, jobs: &[KnownJob]) -> String {
     let status = report.status();
     let mut page = Page::default();
     // A partitioned leader still believes that it leads, but its view of the cluster is stale.
@@ -73,7 +73,7 @@ pub fn text(report: &Report, own: NodeId, jobs: &[KnownJob]) -> String {
 }
 
 /// The certificate metric, which every node reports for itself.
-pub fn certificate(days: u64) -> String {
+pub(crate) fn certificate(days: u64) -> String {
     let mut page = Page::default();
     page.gauge("farshore_certificate_days", "Days until this node's certificate expires.", days as f64);
     page.0

@@ -8,7 +8,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// The description of one route. A path has at most one parameter.
-pub struct Endpoint {
+pub(crate) struct Endpoint {
     pub method: &'static str,
     pub path: &'static str,
     pub summary: &'static str,
@@ -18,13 +18,13 @@ pub struct Endpoint {
 
 /// A JSON response body: its name among the components, and the generator of its schema.
 #[derive(Clone, Copy)]
-pub struct Body {
+pub(crate) struct Body {
     name: &'static str,
     schema: fn() -> Value,
 }
 
 impl Body {
-    pub const fn of<T: JsonSchema>(name: &'static str) -> Self {
+    pub(crate) const fn of<T: JsonSchema>(name: &'static str) -> Self {
         Body { name, schema: json::schema::<T> }
     }
 }
@@ -33,7 +33,7 @@ const ERROR: Body = Body::of::<ErrorBody>("error");
 const ACCEPTED: Body = Body::of::<Accepted>("begun");
 
 #[derive(Serialize)]
-pub struct Document {
+pub(crate) struct Document {
     openapi: &'static str,
     info: Info,
     /// By path, then by method.
@@ -48,7 +48,7 @@ struct Info {
 }
 
 #[derive(Serialize)]
-pub struct Components {
+pub(crate) struct Components {
     pub schemas: BTreeMap<&'static str, Value>,
 }
 
@@ -92,7 +92,7 @@ enum Schema {
 }
 
 /// Describes these routes.
-pub fn describe<'a>(endpoints: impl Iterator<Item = &'a Endpoint> + Clone) -> Document {
+pub(crate) fn describe<'a>(endpoints: impl Iterator<Item = &'a Endpoint> + Clone) -> Document {
     let mut paths = BTreeMap::<_, BTreeMap<_, _>>::new();
     for endpoint in endpoints.clone() {
         paths.entry(endpoint.path).or_default().insert(endpoint.method, operation(endpoint));

@@ -34,7 +34,7 @@ pub enum Jobs {
 }
 
 /// The result of one poll.
-pub struct View {
+pub(crate) struct View {
     pub(super) report: Result<Report, Exit>,
     /// `None` if the jobs could not be listed.
     pub(super) jobs: Option<Fleet>,
@@ -113,7 +113,7 @@ async fn list(client: &Client, jobs: &Jobs) -> Result<Fleet, Exit> {
 
 impl View {
     /// Updates the state. A problem that could not be checked stays as it was.
-    pub fn record(&self, state: &mut State, now: u64) {
+    pub(crate) fn record(&self, state: &mut State, now: u64) {
         let report = match &self.report {
             Ok(report) => report,
             Err(exit) => {

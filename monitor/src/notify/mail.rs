@@ -63,7 +63,7 @@ fn decoded(text: &str) -> String {
 
 impl Mail {
     /// Parses what follows `mailto:`. An error quotes none of it.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let (to, options) = text.split_once('?').unwrap_or((text, ""));
         let address = |text: &str| {
             decoded(text)
@@ -106,12 +106,12 @@ impl Mail {
         Ok(Mail { to, from, server, security, password_file, helo })
     }
 
-    pub fn logs_in(&self) -> bool {
+    pub(crate) fn logs_in(&self) -> bool {
         !self.server.username().is_empty()
     }
 
     /// One for each recipient, with its address, if there are several.
-    pub fn split(&self) -> Vec<(&str, Mail)> {
+    pub(crate) fn split(&self) -> Vec<(&str, Mail)> {
         let several = self.to.iter().filter(|_| self.to.len() > 1);
         several.map(|to| (to.as_ref(), Mail { to: vec![to.clone()], ..self.clone() })).collect()
     }
@@ -156,7 +156,7 @@ impl Mail {
         Ok(builder.build())
     }
 
-    pub async fn send(&self, message: &Message) -> Result<(), String> {
+    pub(crate) async fn send(&self, message: &Message) -> Result<(), String> {
         let mail = lettre::Message::builder()
             .from(Mailbox::new(Some("Farshore".into()), self.sender().clone()))
             .subject(message.subject())

@@ -22,7 +22,7 @@ const JSON_PROBLEMS_MAX: usize = 100;
 /// What a message says about a problem, in the order of the list.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[serde(rename_all = "lowercase")]
-pub enum Phase {
+pub(crate) enum Phase {
     New,
     Resolved,
     /// It was reported before and continues.
@@ -31,7 +31,7 @@ pub enum Phase {
 
 /// A problem in a message.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-pub struct Entry {
+pub(crate) struct Entry {
     pub problem: Finding,
     pub phase: Phase,
     pub since_ms: u64,
@@ -39,7 +39,7 @@ pub struct Entry {
 
 impl Entry {
     /// The entry as a line of text, and another for the next step of a new problem.
-    pub fn line(&self) -> String {
+    pub(crate) fn line(&self) -> String {
         let phase = match self.phase {
             Phase::New => "New",
             Phase::Resolved => "Resolved",

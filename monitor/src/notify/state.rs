@@ -36,7 +36,7 @@ fn rate_limit(format: Format) -> (u64, u64) {
 /// The known problems, and what each target has not been told yet.
 #[derive(Serialize, Deserialize, Default)]
 #[serde(default)]
-pub struct State {
+pub(crate) struct State {
     problems: BTreeMap<String, Tracked>,
     /// When problems ended, within the flap window.
     ended_ms: BTreeMap<String, u64>,
@@ -111,7 +111,7 @@ impl Outbox {
 }
 
 /// What to do for a target.
-pub enum Next {
+pub(crate) enum Next {
     Idle,
     Wait(Duration),
     Send(Message),
@@ -138,7 +138,7 @@ impl Tracked {
 
 impl State {
     /// Prepares a loaded state for these targets. A new target is owed the open problems.
-    pub fn resume(&mut self, targets: &[Target], hold: Duration) {
+    pub(crate) fn resume(&mut self, targets: &[Target], hold: Duration) {
         self.hold_ms = u64::try_from(hold.as_millis()).unwrap_or(u64::MAX);
         // Downtime does not count towards the hold time.
         self.problems.retain(|_, tracked| tracked.is_open);
@@ -155,7 +155,7 @@ impl State {
     }
 
     /// Rewrites the texts that it has of jobs.
-    pub fn mask(&mut self, mask: impl Fn(&str) -> String) {
+    pub(crate) fn mask(&mut self, mask: impl Fn(&str) -> String) {
         let mut problems = Vec::from_iter(self.problems.values_mut().map(|tracked| &mut tracked.problem));
         let mut texts = Vec::new();
         for Outbox { changes, summary, .. } in self.outboxes.values_mut() {
@@ -171,7 +171,7 @@ impl State {
     }
 
     /// Records the problems that were found. Any other for which `was_checked` holds is gone.
-    pub fn observe(
+    pub(crate) fn observe(
         &mut self,
         found: impl IntoIterator<Item = Finding>,
         was_checked: impl Fn(&Finding) -> bool,
@@ -242,19 +242,19 @@ impl State {
     }
 
     /// Forgets these problems without a message, because another node reports them now.
-    pub fn hand_over(&mut self, is_theirs: impl Fn(&Finding) -> bool) {
+    pub(crate) fn hand_over(&mut self, is_theirs: impl Fn(&Finding) -> bool) {
         let forgotten = self.problems.extract_if(.., |_, tracked| is_theirs(&tracked.problem));
         self.dirty |= forgotten.count() > 0;
     }
 
     /// Records a good backup.
-    pub fn count_good_backup(&mut self) {
+    pub(crate) fn count_good_backup(&mut self) {
         self.outboxes.values_mut().for_each(|outbox| outbox.good_backups += 1);
         self.dirty = true;
     }
 
     /// Records the newest good backup in the catalogue, unless it was counted before.
-    pub fn observe_good_backup(&mut self, saved_ms: u64) {
+    pub(crate) fn observe_good_backup(&mut self, saved_ms: u64) {
         if saved_ms > self.saved_ms {
             self.saved_ms = saved_ms;
             self.count_good_backup();
@@ -262,7 +262,7 @@ impl State {
     }
 
     /// Owes every target these lines if `is_due` holds for the time of the last summary.
-    pub fn summarize(
+    pub(crate) fn summarize(
         &mut self,
         is_due: impl FnOnce(u64) -> bool,
         lines: impl FnOnce() -> Vec<String>,
@@ -280,7 +280,7 @@ impl State {
     }
 
     /// Decides whether a target gets a message now.
-    pub fn next(&mut self, target: &Target, now: u64) -> Next {
+    pub(crate) fn next(&mut self, target: &Target, now: u64) -> Next {
         let outbox = self.outboxes.entry(target.id()).or_default();
         let good_backups = if target.format == Format::Healthchecks { outbox.good_backups } else { 0 };
         // To a dead man's switch, a summary would stand for a backup.
@@ -310,7 +310,7 @@ impl State {
     }
 
     /// Records that a target accepted a message. It is still owed what has changed since.
-    pub fn delivered(&mut self, target: &Target, message: &Message, now: u64) {
+    pub(crate) fn delivered(&mut self, target: &Target, message: &Message, now: u64) {
         let outbox = self.outboxes.entry(target.id()).or_default();
         for entry in &message.entries {
             let key = entry.problem.key();
@@ -327,7 +327,7 @@ impl State {
     }
 
     /// Records why a target did not take a message.
-    pub fn refused(&mut self, target: &Target, why: &str) {
+    pub(crate) fn refused(&mut self, target: &Target, why: &str) {
         let refusal = Some((target.to_string(), why.to_owned()));
         let outbox = self.outboxes.entry(target.id()).or_default();
         self.dirty |= outbox.refusal != refusal;
@@ -335,13 +335,13 @@ impl State {
     }
 
     /// Each target whose last attempt failed, with the reason.
-    pub fn refusals(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn refusals(&self) -> impl Iterator<Item = (&str, &str)> {
         let refusals = self.outboxes.values().filter_map(|outbox| outbox.refusal.as_ref());
         refusals.map(|(target, why)| (target.as_str(), why.as_str()))
     }
 
     /// Whether the state must be saved.
-    pub fn take_dirty(&mut self) -> bool {
+    pub(crate) fn take_dirty(&mut self) -> bool {
         std::mem::take(&mut self.dirty)
     }
 }

@@ -17,7 +17,7 @@ const SECRET_BYTES_MIN: usize = 4;
 
 /// The kind of request that a target expects.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Format {
+pub(crate) enum Format {
     Json,
     Slack,
     Ntfy,

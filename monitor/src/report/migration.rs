@@ -12,7 +12,7 @@ pub fn describe(migration: &Migration, status: &ClusterStatus) -> String {
 }
 
 /// Describes how far a migration is.
-pub fn progress(migration: &Migration, status: &ClusterStatus) -> String {
+pub(crate) fn progress(migration: &Migration, status: &ClusterStatus) -> String {
     let elapsed = period(status.catalogue_ms.saturating_sub(migration.since_ms));
     let shards = count(shards_left(migration, status), "shard");
     let nodes = count(nodes_left(migration, status).count() as u64, "node");
@@ -21,7 +21,7 @@ pub fn progress(migration: &Migration, status: &ClusterStatus) -> String {
 }
 
 /// The migration's nodes that are not retired yet.
-pub fn nodes_left<'a>(
+pub(crate) fn nodes_left<'a>(
     migration: &'a Migration,
     status: &'a ClusterStatus,
 ) -> impl Iterator<Item = &'a NodeStatus> {
@@ -30,6 +30,6 @@ pub fn nodes_left<'a>(
 }
 
 /// The shards that those nodes still store.
-pub fn shards_left(migration: &Migration, status: &ClusterStatus) -> u64 {
+pub(crate) fn shards_left(migration: &Migration, status: &ClusterStatus) -> u64 {
     total(nodes_left(migration, status).map(|n| n.shards))
 }

@@ -4,22 +4,22 @@ use super::text;
 use farshore_client::api::{ClusterStatus, StatusDetails};
 use farshore_sdk::health::report::{self, Report};
 
-pub fn report(status: ClusterStatus) -> Rendered {
+pub(crate) fn report(status: ClusterStatus) -> Rendered {
     Rendered(report::report(status))
 }
 
-pub fn detailed_report(detailed: (ClusterStatus, StatusDetails)) -> Rendered {
+pub(crate) fn detailed_report(detailed: (ClusterStatus, StatusDetails)) -> Rendered {
     Rendered(report::detailed_report(detailed))
 }
 
 /// A report, and its forms in the command's output.
-pub struct Rendered(Report);
+pub(crate) struct Rendered(Report);
 
 impl Rendered {
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         text::status(&self.0)
     }
-    pub fn node_table(&self) -> String {
+    pub(crate) fn node_table(&self) -> String {
         text::node_table(&self.0)
     }
 }

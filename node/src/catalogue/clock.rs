@@ -26,12 +26,12 @@ struct Jump {
 
 impl Clock {
     /// How far witnessed time is behind catalogue time.
-    pub fn unconfirmed_ms(&self) -> u64 {
+    pub(crate) fn unconfirmed_ms(&self) -> u64 {
         self.jumps.iter().fold(0, |sum, jump| sum.saturating_add(jump.by_ms))
     }
 
     /// Accounts for a step of catalogue time.
-    pub fn advance(&mut self, step_ms: u64) {
+    pub(crate) fn advance(&mut self, step_ms: u64) {
         self.jumps.retain_mut(|jump| {
             jump.probation_ms = jump.probation_ms.saturating_sub(step_ms.min(CLOCK_JUMP_CREDIT_MS));
             jump.probation_ms > 0
@@ -42,7 +42,7 @@ impl Clock {
     }
 
     /// Takes back up to `by_ms` of the jumps, the longest first, and returns how much.
-    pub fn take_back(&mut self, by_ms: u64) -> u64 {
+    pub(crate) fn take_back(&mut self, by_ms: u64) -> u64 {
         let mut left_ms = by_ms;
         while let Some(jump) = self.jumps.iter_mut().max_by_key(|jump| jump.by_ms)
             && left_ms > 0
@@ -56,7 +56,7 @@ impl Clock {
     }
 
     /// Accepts every jump.
-    pub fn confirm(&mut self) {
+    pub(crate) fn confirm(&mut self) {
         self.jumps.clear();
     }
 }

@@ -171,7 +171,7 @@ impl View {
     }
 
     /// The ordinals that a snapshot needs. The record must have been read with its live set.
-    pub fn live_set(&self, snapshot: &SnapshotRecord) -> Result<LiveSet, CatalogueError> {
+    pub(crate) fn live_set(&self, snapshot: &SnapshotRecord) -> Result<LiveSet, CatalogueError> {
         stored_live::of_snapshot(self, snapshot.repo, &snapshot.live)
     }
 
@@ -221,7 +221,7 @@ impl View {
     }
 
     /// Ordinals of the chunks stored in a pack.
-    pub fn ordinals_of(&self, pack: &PackRecord) -> Result<Ordinals, CatalogueError> {
+    pub(crate) fn ordinals_of(&self, pack: &PackRecord) -> Result<Ordinals, CatalogueError> {
         let moved = self.get::<PackOrdinals>(&pack.no)?;
         Ok(moved.unwrap_or_else(|| Ordinals::range(pack.first_ordinal, pack.chunks)))
     }

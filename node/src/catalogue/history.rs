@@ -45,12 +45,12 @@ impl Claim {
     }
 
     /// The command that records these claims.
-    pub fn command(claims: impl IntoIterator<Item = Claim>) -> Command {
+    pub(crate) fn command(claims: impl IntoIterator<Item = Claim>) -> Command {
         Command::EndSessions { sessions: claims.into_iter().map(Claim::id).collect() }
     }
 
     /// Whether an ended session stands for a claim.
-    pub fn is_id(session: &SessionId) -> bool {
+    pub(crate) fn is_id(session: &SessionId) -> bool {
         session.0.starts_with(CLAIM_PREFIX)
     }
 }
@@ -90,7 +90,7 @@ pub(crate) struct Extra {
 
 impl Extra {
     /// Whether a client was promised any of it.
-    pub fn has_acknowledged(&self) -> bool {
+    pub(crate) fn has_acknowledged(&self) -> bool {
         !self.snapshots.is_empty() || self.changes > 0
     }
 }

@@ -73,7 +73,7 @@ impl ImageWriter {
     }
 
     /// Log index of the last entry that is in the image.
-    pub fn applied(&self) -> u64 {
+    pub(crate) fn applied(&self) -> u64 {
         self.head.applied
     }
     /// State hash that the receiver must reproduce.
@@ -90,7 +90,7 @@ impl ImageWriter {
         self.rows
     }
     /// Reads Raft metadata from this image.
-    pub fn note(&self, key: NoteKey) -> Result<Option<Vec<u8>>, CatalogueError> {
+    pub(crate) fn note(&self, key: NoteKey) -> Result<Option<Vec<u8>>, CatalogueError> {
         self.stored().get::<Notes>(&key)
     }
 
@@ -131,7 +131,7 @@ impl ImageWriter {
     }
 
     /// Adds a page's rows to the running state hash `before`.
-    pub fn add_up(&self, before: StateHash, page: &ImagePage) -> Result<StateHash, CatalogueError> {
+    pub(crate) fn add_up(&self, before: StateHash, page: &ImagePage) -> Result<StateHash, CatalogueError> {
         let hashed = page.iter().filter(|row| is_hashed(row.table, &row.key));
         hashed.into_iter().try_fold(before, |hash, row| {
             let (version, payload) = row.value.split_first().ok_or(CatalogueError::Torn("an empty row"))?;
@@ -212,7 +212,7 @@ impl ImageReader {
     }
 
     /// Verifies the staged rows against the sender's row count and hash. Installs nothing.
-    pub fn check(&self, rows: u64, hash: StateHash) -> Result<(), CatalogueError> {
+    pub(crate) fn check(&self, rows: u64, hash: StateHash) -> Result<(), CatalogueError> {
         if self.rows != rows {
             return Err(CatalogueError::BadImage(format!("received {} of {rows} rows", self.rows)));
         }
@@ -223,7 +223,7 @@ impl ImageReader {
     }
 
     /// Reads the sender's Raft metadata from the staged image.
-    pub fn note(&self, key: NoteKey) -> Result<Option<Vec<u8>>, CatalogueError> {
+    pub(crate) fn note(&self, key: NoteKey) -> Result<Option<Vec<u8>>, CatalogueError> {
         Stored { records: &self.catalogue.inner.records, generation: self.generation }.get::<Notes>(&key)
     }
 

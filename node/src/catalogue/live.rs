@@ -69,7 +69,7 @@ impl LiveSet {
     }
 
     /// Whether the set contains any of these ordinals.
-    pub fn needs_any(&self, of: &Ordinals) -> bool {
+    pub(crate) fn needs_any(&self, of: &Ordinals) -> bool {
         of.runs().any(|(from, to)| {
             let mut ordinals = self.0.iter();
             ordinals.advance_to(from);
@@ -78,22 +78,22 @@ impl LiveSet {
     }
 
     /// Whether the set contains this ordinal.
-    pub fn contains(&self, ordinal: Ordinal) -> bool {
+    pub(crate) fn contains(&self, ordinal: Ordinal) -> bool {
         self.0.contains(ordinal.0)
     }
 
     /// How many of these ordinals the set contains.
-    pub fn count(&self, of: &Ordinals) -> u64 {
+    pub(crate) fn count(&self, of: &Ordinals) -> u64 {
         of.runs().map(|(from, to)| self.0.range_cardinality(from..to)).sum()
     }
 
     /// Whether the two sets intersect.
-    pub fn intersects(&self, other: &LiveSet) -> bool {
+    pub(crate) fn intersects(&self, other: &LiveSet) -> bool {
         !self.0.is_disjoint(&other.0)
     }
 
     /// Inserts these ordinals. Adjacent runs take almost no extra memory.
-    pub fn put(&mut self, of: &Ordinals) {
+    pub(crate) fn put(&mut self, of: &Ordinals) {
         of.runs().for_each(|(from, to)| {
             self.0.insert_range(from..to);
         });
@@ -115,7 +115,7 @@ impl LiveSet {
     }
 
     /// Inserts every member of `other`.
-    pub fn add(&mut self, other: &LiveSet) {
+    pub(crate) fn add(&mut self, other: &LiveSet) {
         self.0 |= &other.0;
     }
 }

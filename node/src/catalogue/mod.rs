@@ -66,9 +66,9 @@ pub use garbage::{PackUse, RepoUse};
 pub use image::{ImagePage, ImageReader, ImageRow, ImageWriter};
 pub(crate) use labels::unmarked_candidate;
 pub use live::LiveSet;
-pub use ordinals::Ordinals;
+pub(crate) use ordinals::Ordinals;
 pub use part::{Part, PartBuilder, PartHeader};
-pub use safety::{Safety, SafetyScan};
+pub(crate) use safety::{Safety, SafetyScan};
 pub(crate) use tables::PolicySource;
 pub use tables::{NoteKey, StateHash};
 pub use tx::Tx;
@@ -134,7 +134,7 @@ impl Catalogue {
 
     /// Opens the catalogue on a node limited to feature level `level`. Fails if the cluster's level
     /// is higher.
-    pub fn open_at(kv: Arc<dyn Kv>, level: u32) -> Result<Self, CatalogueError> {
+    pub(crate) fn open_at(kv: Arc<dyn Kv>, level: u32) -> Result<Self, CatalogueError> {
         Self::open_as(kv, level, false)
     }
 
@@ -183,27 +183,27 @@ impl Catalogue {
 
     /// Resolves with the cause once a write has failed. The store accepts no more writes until it
     /// is reopened.
-    pub async fn failed(&self) -> String {
+    pub(crate) async fn failed(&self) -> String {
         self.inner.records.failed().await
     }
     /// Resolves with a description once a corrupt record has been read. Cancel-safe.
-    pub async fn damaged(&self) -> String {
+    pub(crate) async fn damaged(&self) -> String {
         self.inner.records.damaged().await
     }
     /// Describes the first corruption found, if any.
-    pub fn damage(&self) -> Option<String> {
+    pub(crate) fn damage(&self) -> Option<String> {
         self.inner.records.damage()
     }
     /// Reports corruption that checksums miss: rows that are intact but inconsistent with each
     /// other.
-    pub fn note_damage(&self, what: String) {
+    pub(crate) fn note_damage(&self, what: String) {
         self.inner.records.note_damage(what);
     }
 
     /// Deletes up to `page` dead rows: those replaced by an image, or left by an interrupted one.
     /// Returns the number deleted; call it until it returns 0. Each row is read first, so a call
     /// deletes fewer rows when they are large.
-    pub fn drop_old_generation(&self, page: usize) -> Result<usize, CatalogueError> {
+    pub(crate) fn drop_old_generation(&self, page: usize) -> Result<usize, CatalogueError> {
         // Hold the lock throughout, so that no image starts staging between the scan and the
         // delete.
         let mut live = self.inner.live();

@@ -7,37 +7,33 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Ordinals as ascending runs that neither touch nor overlap.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Ordinals(Vec<(u64, u64)>);
+pub(crate) struct Ordinals(Vec<(u64, u64)>);
 
 impl Ordinals {
     /// `len` ordinals from `first` on.
-    pub fn range(first: Ordinal, len: u32) -> Self {
+    pub(crate) fn range(first: Ordinal, len: u32) -> Self {
         if len == 0 { Self::default() } else { Ordinals(vec![(first.0, first.0 + u64::from(len))]) }
     }
 
     /// Number of ordinals in the set.
-    pub fn len(&self) -> u64 {
+    #[cfg(test)]
+    fn len(&self) -> u64 {
         self.0.iter().map(|(from, to)| to - from).sum()
     }
 
-    /// Whether the set is empty.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// The runs as half-open ranges, ascending.
-    pub fn runs(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
+    pub(crate) fn runs(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
         self.0.iter().copied()
     }
 
     /// Each ordinal, ascending.
-    pub fn iter(&self) -> impl Iterator<Item = Ordinal> + '_ {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Ordinal> + '_ {
         self.0.iter().flat_map(|(from, to)| *from..*to).map(Ordinal)
     }
 
     /// Returns the union with `more`.
     #[must_use]
-    pub fn with(&self, more: &[Ordinal]) -> Self {
+    pub(crate) fn with(&self, more: &[Ordinal]) -> Self {
         let mut runs = self.0.clone();
         runs.extend(more.iter().map(|o| (o.0, o.0 + 1)));
         runs.sort_unstable();
@@ -53,7 +49,7 @@ impl Ordinals {
 
     /// Returns the set without `less`.
     #[must_use]
-    pub fn without(&self, less: &[Ordinal]) -> Self {
+    pub(crate) fn without(&self, less: &[Ordinal]) -> Self {
         let mut less: Vec<u64> = less.iter().map(|o| o.0).collect();
         less.sort_unstable();
         let mut rest = Vec::with_capacity(self.0.len() + less.len());
@@ -127,7 +123,7 @@ impl Default for Bits {
 }
 
 impl Bits {
-    pub fn set(&mut self, at: u16) {
+    pub(crate) fn set(&mut self, at: u16) {
         self.0[usize::from(at) / 64] |= 1 << (at % 64);
     }
     /// Sets the bits `first..=last`.
@@ -140,14 +136,14 @@ impl Bits {
             *word |= low & high;
         }
     }
-    pub fn clear(&mut self, at: u16) {
+    pub(crate) fn clear(&mut self, at: u16) {
         self.0[usize::from(at) / 64] &= !(1 << (at % 64));
     }
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.iter().all(|word| *word == 0)
     }
     /// Offsets set in both bitmaps, ascending.
-    pub fn common<'a>(&'a self, other: &'a Bits) -> impl Iterator<Item = u16> + 'a {
+    pub(crate) fn common<'a>(&'a self, other: &'a Bits) -> impl Iterator<Item = u16> + 'a {
         let words = self.0.iter().zip(other.0.iter()).enumerate();
         words.flat_map(|(i, (a, b))| set_offsets(i, a & b))
     }
@@ -228,7 +224,7 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.absent.is_empty() && self.condemned.is_empty()
     }
 }

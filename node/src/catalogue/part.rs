@@ -55,7 +55,7 @@ pub struct PartHeader {
 pub type ExportTag = [u8; 12];
 
 /// The tag by which other exports refer to this one.
-pub fn export_tag(export: ExportId) -> ExportTag {
+pub(crate) fn export_tag(export: ExportId) -> ExportTag {
     let [tag @ .., _, _, _, _] = export.0;
     tag
 }
@@ -102,7 +102,7 @@ impl PartHeader {
 
     /// Parses the header and returns it with the length of the records. The checksum is not
     /// verified, so use the result only to select parts.
-    pub fn peek(bytes: &[u8]) -> Result<(Self, u64), BadPart> {
+    pub(crate) fn peek(bytes: &[u8]) -> Result<(Self, u64), BadPart> {
         let bytes: &[u8; PART_HEADER_BYTES] = bytes.first_chunk().ok_or(BadPart::Short)?;
         if bytes[0..8] != MAGIC {
             return Err(BadPart::Magic);
@@ -181,12 +181,9 @@ impl PartBuilder {
         self.bytes.len() >= if is_small { EXPORT_PART_BYTES } else { EXPORT_LARGE_PART_BYTES }
     }
     /// Current length in bytes, including the header.
+    #[expect(clippy::len_without_is_empty, reason = "nothing asks that")]
     pub fn len(&self) -> usize {
         self.bytes.len()
-    }
-    /// Whether the part has no records.
-    pub fn is_empty(&self) -> bool {
-        self.bytes.len() == PART_HEADER_BYTES
     }
     /// Writes the header and checksum, and returns the finished part.
     pub fn close(mut self, header: &PartHeader) -> Bytes {

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 impl View {
     /// Whether an operator chose the repository's policy.
-    pub fn is_policy_chosen(&self, repo: RepoId) -> Result<bool, CatalogueError> {
+    pub(crate) fn is_policy_chosen(&self, repo: RepoId) -> Result<bool, CatalogueError> {
         match self.policy_source(repo)? {
             Some(source) => Ok(source == PolicySource::Chosen),
             None => Ok(self.infer_default(repo)?.is_none()),

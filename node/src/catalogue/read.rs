@@ -103,7 +103,7 @@ pub(crate) struct Stored<'a, K: KvRead + ?Sized> {
 impl<K: KvRead + ?Sized> Stored<'_, K> {
     /// Scans a span in key order until `limit` rows or `bytes_max` bytes. The byte limit never
     /// suppresses the first row.
-    pub fn raw_scan_some(
+    pub(crate) fn raw_scan_some(
         &self,
         table: Table,
         span: &Span,

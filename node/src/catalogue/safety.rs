@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The result of a scan of all packs. Garbage counts only in `packs`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Safety {
+pub(crate) struct Safety {
     /// Packs scanned.
     pub packs: u64,
     /// Degraded packs: not spread over n nodes within the spread limit. Shards on lost nodes do not
@@ -34,7 +34,7 @@ pub struct Safety {
 
 impl Safety {
     /// Whether every pack would survive the further loss of any one region.
-    pub fn survives_region(&self) -> bool {
+    pub(crate) fn survives_region(&self) -> bool {
         self.unreadable == 0 && self.fatal_regions.is_empty()
     }
 }
@@ -62,7 +62,7 @@ fn survives_combined_losses(policy: Policy, shards: &BTreeMap<&Region, usize>, k
 
 /// A scan of all packs in progress. Each page may come from a newer view; a pack counts as it was
 /// when it was scanned.
-pub struct SafetyScan {
+pub(crate) struct SafetyScan {
     nodes: BTreeMap<NodeId, NodeRecord>,
     policies: BTreeMap<RepoId, Policy>,
     garbage: GarbageFilter,
@@ -72,7 +72,7 @@ pub struct SafetyScan {
 
 impl SafetyScan {
     /// Starts a scan with the node states in `view`.
-    pub fn begin(view: &View) -> Result<Self, CatalogueError> {
+    pub(crate) fn begin(view: &View) -> Result<Self, CatalogueError> {
         let nodes = view.nodes()?.into_iter().map(|node| (node.id, node)).collect();
         Ok(SafetyScan {
             nodes,
@@ -85,12 +85,12 @@ impl SafetyScan {
 
     /// Replaces the node states with more recent ones.
     #[must_use]
-    pub fn with_nodes(self, nodes: Vec<NodeRecord>) -> Self {
+    pub(crate) fn with_nodes(self, nodes: Vec<NodeRecord>) -> Self {
         SafetyScan { nodes: nodes.into_iter().map(|node| (node.id, node)).collect(), ..self }
     }
 
     /// Scans up to `limit` more packs. Returns the result after the last pack.
-    pub fn step(&mut self, view: &View, limit: usize) -> Result<Option<Safety>, CatalogueError> {
+    pub(crate) fn step(&mut self, view: &View, limit: usize) -> Result<Option<Safety>, CatalogueError> {
         let page = view.all_packs(self.next, limit)?;
         for pack in &page.rows {
             self.safety.packs += 1;

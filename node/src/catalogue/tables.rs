@@ -284,7 +284,7 @@ impl Default for State {
 
 impl State {
     /// Number of rows in a table.
-    pub fn rows_of(&self, table: Table) -> u64 {
+    pub(crate) fn rows_of(&self, table: Table) -> u64 {
         self.rows.get(&table).copied().unwrap_or(0)
     }
 }
@@ -545,35 +545,35 @@ pub(crate) struct Span {
 
 impl Span {
     /// Every key.
-    pub fn all() -> Self {
+    pub(crate) fn all() -> Self {
         Span { from: Vec::new(), to: Vec::new() }
     }
     /// `key` and all above it.
-    pub fn from(key: &impl Key) -> Self {
+    pub(crate) fn from(key: &impl Key) -> Self {
         Span { from: key_bytes(key), to: Vec::new() }
     }
     /// Keys above `key`, or all keys for `None`. Correct only if no key is a prefix of another.
-    pub fn after(key: Option<&impl Key>) -> Self {
+    pub(crate) fn after(key: Option<&impl Key>) -> Self {
         key.map_or_else(Span::all, |key| Span { from: just_after(key), to: Vec::new() })
     }
     /// All keys that start with `prefix`.
-    pub fn within(prefix: &impl Key) -> Self {
+    pub(crate) fn within(prefix: &impl Key) -> Self {
         let from = key_bytes(prefix);
         let to = prefix_end(&from);
         Span { from, to }
     }
     /// Those keys of this span that are `key` or above it.
-    pub fn starting(mut self, key: &impl Key) -> Self {
+    pub(crate) fn starting(mut self, key: &impl Key) -> Self {
         self.from = self.from.max(key_bytes(key));
         self
     }
     /// Those keys of this span that are `key` or below it.
-    pub fn up_to(mut self, key: &impl Key) -> Self {
+    pub(crate) fn up_to(mut self, key: &impl Key) -> Self {
         self.to = just_after(key);
         self
     }
     /// Those keys of this span that are above `key`.
-    pub fn beyond(mut self, key: &impl Key) -> Self {
+    pub(crate) fn beyond(mut self, key: &impl Key) -> Self {
         self.from = self.from.max(just_after(key));
         self
     }

@@ -83,7 +83,7 @@ impl Tx {
     }
 
     /// Counts a log entry that carries no command (blank or membership) as applied.
-    pub fn pass(&mut self, index: u64) -> Result<(), CatalogueError> {
+    pub(crate) fn pass(&mut self, index: u64) -> Result<(), CatalogueError> {
         if index <= self.head.applied {
             return Err(CatalogueError::OutOfOrder { index, applied: self.head.applied });
         }
@@ -100,7 +100,7 @@ impl Tx {
 
     /// Clears the recorded incarnations, so that each node is admitted with the next one it
     /// presents.
-    pub fn forget_incarnations(&mut self) -> Result<(), CatalogueError> {
+    pub(crate) fn forget_incarnations(&mut self) -> Result<(), CatalogueError> {
         for (node, _) in self.scan::<Incarnations>(&Span::all(), NODES_MAX)? {
             self.remove::<Incarnations>(&node)?;
         }

@@ -102,7 +102,7 @@ impl View {
         Ok(self.time_ms().saturating_sub(self.unconfirmed_ms()?))
     }
     /// The sum of the clock's unconfirmed jumps, in milliseconds.
-    pub fn unconfirmed_ms(&self) -> Result<u64, CatalogueError> {
+    pub(crate) fn unconfirmed_ms(&self) -> Result<u64, CatalogueError> {
         Ok(clock_of(self, &self.state)?.unconfirmed_ms())
     }
     /// The catalogue time at which `era` began, if it is recorded.
@@ -199,11 +199,11 @@ impl View {
             .collect())
     }
     /// The incarnation of each node's data directory.
-    pub fn incarnations(&self) -> Result<BTreeMap<NodeId, u64>, CatalogueError> {
+    pub(crate) fn incarnations(&self) -> Result<BTreeMap<NodeId, u64>, CatalogueError> {
         Ok(self.scan::<Incarnations>(&Span::all(), NODES_MAX)?.into_iter().collect())
     }
     /// Highest feature level that each node supports.
-    pub fn node_levels(&self) -> Result<BTreeMap<NodeId, u32>, CatalogueError> {
+    pub(crate) fn node_levels(&self) -> Result<BTreeMap<NodeId, u32>, CatalogueError> {
         Ok(self.scan::<NodeLevels>(&Span::all(), NODES_MAX)?.into_iter().collect())
     }
 
@@ -258,12 +258,16 @@ impl View {
         Ok(paged(rows, limit, |session| session.id))
     }
     /// One session, if it is open.
-    pub fn session(&self, id: SessionId) -> Result<Option<SessionRecord>, CatalogueError> {
+    pub(crate) fn session(&self, id: SessionId) -> Result<Option<SessionRecord>, CatalogueError> {
         self.get::<Sessions>(&id)
     }
 
     /// Looks up the first location of chunks. Returns one result per id, in order.
-    pub fn lookup(&self, repo: RepoId, ids: &[ChunkId]) -> Result<Vec<Option<ChunkRecord>>, CatalogueError> {
+    pub(crate) fn lookup(
+        &self,
+        repo: RepoId,
+        ids: &[ChunkId],
+    ) -> Result<Vec<Option<ChunkRecord>>, CatalogueError> {
         let mut found = vec![None; ids.len()];
         for index in super::read::key_order(ids.iter()) {
             found[index] = self.get::<Chunks>(&(repo, ids[index]))?;
@@ -276,11 +280,11 @@ impl View {
         self.get::<Packs>(&no)
     }
     /// Finds a pack by its content id.
-    pub fn pack_by_id(&self, repo: RepoId, id: PackId) -> Result<Option<PackRecord>, CatalogueError> {
+    pub(crate) fn pack_by_id(&self, repo: RepoId, id: PackId) -> Result<Option<PackRecord>, CatalogueError> {
         self.pack_at(self.get::<PackIds>(&(repo, id))?)
     }
     /// Finds the pack that a stripe encodes.
-    pub fn pack_of_stripe(&self, stripe: StripeId) -> Result<Option<PackRecord>, CatalogueError> {
+    pub(crate) fn pack_of_stripe(&self, stripe: StripeId) -> Result<Option<PackRecord>, CatalogueError> {
         self.pack_at(self.get::<Stripes>(&stripe)?)
     }
     /// Whether a stripe holds a pack.
@@ -288,7 +292,7 @@ impl View {
         Ok(self.get::<Stripes>(&stripe)?.is_some())
     }
     /// Packs whose stripe id lies in `first..=last`.
-    pub fn packs_of_stripes(
+    pub(crate) fn packs_of_stripes(
         &self,
         first: StripeId,
         last: StripeId,
@@ -297,7 +301,7 @@ impl View {
         Ok(values(self.scan::<Stripes>(&Span::from(&first).up_to(&last), limit)?))
     }
     /// A repository's packs whose content id lies in `first..=last`.
-    pub fn packs_by_ids(
+    pub(crate) fn packs_by_ids(
         &self,
         repo: RepoId,
         first: PackId,
@@ -405,7 +409,11 @@ impl View {
         self.get::<Snapshots>(&(repo, id))
     }
     /// One snapshot with its live set.
-    pub fn snapshot(&self, repo: RepoId, id: SnapshotId) -> Result<Option<SnapshotRecord>, CatalogueError> {
+    pub(crate) fn snapshot(
+        &self,
+        repo: RepoId,
+        id: SnapshotId,
+    ) -> Result<Option<SnapshotRecord>, CatalogueError> {
         let Some(row) = self.get::<Snapshots>(&(repo, id))? else { return Ok(None) };
         Ok(Some(SnapshotRecord { live: self.live(&(repo, id))?, ..row }))
     }
@@ -458,7 +466,7 @@ impl View {
         Ok(self.get::<Settings>(&repo)?.unwrap_or_default())
     }
     /// A repository's quota and usage, if it has a quota or is a machine's.
-    pub fn quota(&self, repo: RepoId) -> Result<Option<QuotaUse>, CatalogueError> {
+    pub(crate) fn quota(&self, repo: RepoId) -> Result<Option<QuotaUse>, CatalogueError> {
         self.get::<Quotas>(&repo)
     }
     fn live(&self, key: &(RepoId, SnapshotId)) -> Result<Vec<u8>, CatalogueError> {
@@ -477,7 +485,7 @@ impl View {
     }
     /// Packs with a shard on `node`, starting at `from`, each with a bitmask of the shard indices
     /// held.
-    pub fn packs_held_by(
+    pub(crate) fn packs_held_by(
         &self,
         node: NodeId,
         from: PackNo,
@@ -503,7 +511,7 @@ impl View {
         Ok(paged(rows, limit, |copy| copy.shard))
     }
     /// Copies of one stripe's shards that a node should delete.
-    pub fn condemned_of_stripe(
+    pub(crate) fn condemned_of_stripe(
         &self,
         node: NodeId,
         stripe: StripeId,
@@ -542,7 +550,7 @@ impl View {
     }
 
     /// Every client with a grant, by name. If there is none, every client is an administrator.
-    pub fn clients(&self) -> Result<Vec<(Name, Grants)>, CatalogueError> {
+    pub(crate) fn clients(&self) -> Result<Vec<(Name, Grants)>, CatalogueError> {
         let rows = self.scan_all::<Clients>(Span::all())?;
         let named = |(key, grants): (NameKey, Grants)| Some((key.0.parse().ok()?, grants));
         Ok(rows.into_iter().filter_map(named).collect())
@@ -558,11 +566,11 @@ impl View {
         Ok((version, rows.into_iter().map(|(key, value)| (key.0, value)).collect()))
     }
     /// Every job, by repository and name.
-    pub fn jobs(&self) -> Result<Vec<(RepoId, JobRecord)>, CatalogueError> {
+    pub(crate) fn jobs(&self) -> Result<Vec<(RepoId, JobRecord)>, CatalogueError> {
         Ok(self.scan_all::<Jobs>(Span::all())?.into_iter().map(|(key, job)| (key.repo, job)).collect())
     }
     /// Returns the refusal if the client lacks the right.
-    pub fn lacks(
+    pub(crate) fn lacks(
         &self,
         client: &Name,
         right: Right,
@@ -571,11 +579,15 @@ impl View {
         grants::lacks(self, &self.state, client, (right, reach))
     }
     /// Returns the refusal if this view does not authorise the actor to run the command.
-    pub fn refuses(&self, actor: &Actor, command: &Command) -> Result<Option<Refusal>, CatalogueError> {
+    pub(crate) fn refuses(
+        &self,
+        actor: &Actor,
+        command: &Command,
+    ) -> Result<Option<Refusal>, CatalogueError> {
         grants::refused(self, &self.state, actor, command)
     }
     /// The authorisation scope of a request made under a session.
-    pub fn reach_of(&self, session: SessionId) -> Result<Reach, CatalogueError> {
+    pub(crate) fn reach_of(&self, session: SessionId) -> Result<Reach, CatalogueError> {
         grants::reach_of(self, &session)
     }
 

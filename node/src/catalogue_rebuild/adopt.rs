@@ -32,7 +32,7 @@ use std::collections::BTreeSet;
 
 /// The result of [`adopt`].
 #[derive(Default)]
-pub struct Adopted {
+pub(crate) struct Adopted {
     /// Number of readable packs that the catalogue did not list.
     pub unknown: u64,
     /// How many of those packs were added.
@@ -44,7 +44,7 @@ pub struct Adopted {
 }
 
 /// Adds unknown packs to the catalogue and records the location of moved shards.
-pub async fn adopt(
+pub(crate) async fn adopt(
     context: &RecoveryContext,
     catalogue: &Catalogue,
     nodes: &[NodeId],

@@ -38,21 +38,21 @@ pub(crate) struct Compared {
 
 impl Branch {
     /// Whether giving it up may lose something that was acknowledged.
-    pub fn is_fork(&self) -> bool {
+    pub(crate) fn is_fork(&self) -> bool {
         self.compared.as_ref().is_none_or(|compared| compared.theirs.has_acknowledged())
     }
 
     /// Whether it has everything that our catalogue has acknowledged.
-    pub fn includes_ours(&self) -> bool {
+    pub(crate) fn includes_ours(&self) -> bool {
         self.compared.as_ref().is_some_and(|compared| !compared.ours.has_acknowledged())
     }
 
-    pub fn stripes(&self) -> BTreeSet<StripeId> {
+    pub(crate) fn stripes(&self) -> BTreeSet<StripeId> {
         self.exports.iter().flat_map(|export| export.parts.clone()).collect()
     }
 
     /// What only this branch has.
-    pub fn describe(&self) -> Description {
+    pub(crate) fn describe(&self) -> Description {
         Description::of(&self.tip, self.compared.as_ref().map(|compared| &compared.theirs))
     }
 }
@@ -104,7 +104,7 @@ pub(crate) struct Found<'a> {
 
 impl Found<'_> {
     /// The branches that are forks of `ours`, which was loaded from `chain`.
-    pub async fn forks(self, ours: &View, chain: &Chain) -> Result<Vec<Branch>, CatalogueError> {
+    pub(crate) async fn forks(self, ours: &View, chain: &Chain) -> Result<Vec<Branch>, CatalogueError> {
         let era = chain.last(self.exports).era;
         let mut branches = self.branches(ours, Some(chain)).await?;
         // A large catalogue has unrecorded exports in its own era all the time.
@@ -120,7 +120,11 @@ impl Found<'_> {
 
     /// Groups the exports that `ours` cannot explain into branches, newest first. Leaves out those
     /// from which no catalogue can be loaded.
-    pub async fn branches(self, ours: &View, chain: Option<&Chain>) -> Result<Vec<Branch>, CatalogueError> {
+    pub(crate) async fn branches(
+        self,
+        ours: &View,
+        chain: Option<&Chain>,
+    ) -> Result<Vec<Branch>, CatalogueError> {
         let mut left: Vec<usize> = (0..self.exports.len()).collect();
         left.sort_by_key(|at| self.exports[*at].end());
         self.take_explained(&mut left, Some(ours), chain)?;
@@ -187,7 +191,7 @@ impl Found<'_> {
         Ok(forks.iter().position(|fork| fork.exports.iter().any(is_wanted)))
     }
 
-    pub fn bytes_of(self, chain: &Chain) -> u64 {
+    pub(crate) fn bytes_of(self, chain: &Chain) -> u64 {
         let parts = chain.members().flat_map(|at| &self.exports[at].parts);
         parts.filter_map(|stripe| self.stripes.get(stripe)).map(|found| found.info.pack_len).sum()
     }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 /// An export, assembled from the parts that were found.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Export {
+pub(crate) struct Export {
     /// The export's id.
     pub id: ExportId,
     /// Whether it is a full copy of the catalogue and not an increment.
@@ -39,7 +39,7 @@ pub struct Export {
 
 /// Groups parts into exports. A part that was found twice, for example in two encodings, counts
 /// once.
-pub fn assemble(parts: impl IntoIterator<Item = (PartHeader, StripeId)>) -> Vec<Export> {
+pub(crate) fn assemble(parts: impl IntoIterator<Item = (PartHeader, StripeId)>) -> Vec<Export> {
     let mut found = BTreeMap::<ExportId, Vec<(PartHeader, StripeId)>>::new();
     for (header, stripe) in parts {
         found.entry(header.export).or_default().push((header, stripe));
@@ -78,7 +78,7 @@ fn export_of(mut parts: Vec<(PartHeader, StripeId)>) -> Export {
 
 /// A base export and the increments to replay on it, as indexes into the list of exports.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Chain {
+pub(crate) struct Chain {
     /// The base export.
     pub base: usize,
     /// The increments, in order. They may overlap; entries that are already applied are skipped.
@@ -92,7 +92,7 @@ impl Chain {
     }
 
     /// The last export of the chain.
-    pub fn last<'a>(&self, exports: &'a [Export]) -> &'a Export {
+    pub(crate) fn last<'a>(&self, exports: &'a [Export]) -> &'a Export {
         &exports[self.increments.last().copied().unwrap_or(self.base)]
     }
 }
@@ -100,7 +100,7 @@ impl Chain {
 impl Export {
     /// The era and index that the export reaches. A later era sorts higher, regardless of the
     /// index.
-    pub fn end(&self) -> (u32, u64) {
+    pub(crate) fn end(&self) -> (u32, u64) {
         (self.era, self.to)
     }
 }
@@ -149,7 +149,7 @@ impl Route {
 ///
 /// Other exports may be on another history, and have snapshots that this chain lacks. `branches`
 /// finds those.
-pub fn choose(exports: &[Export], unusable: &BTreeMap<ExportId, String>) -> Option<Chain> {
+pub(crate) fn choose(exports: &[Export], unusable: &BTreeMap<ExportId, String>) -> Option<Chain> {
     let routes = routes(exports, unusable);
     let (last, _) = routes.iter().max_by_key(|(at, route)| (exports[**at].end(), route.newness(exports)))?;
     trace(&routes, *last)

@@ -38,7 +38,7 @@ pub struct FoundStripe {
 impl FoundStripe {
     /// The stripe as the catalogue would record it. If nodes disagree on a shard's hash, the most
     /// common one wins. A whole pack is verified against its id when it is read.
-    pub fn record(&self) -> StripeRecord {
+    pub(crate) fn record(&self) -> StripeRecord {
         let shard = |index: u8| {
             let claims = self.shards.get(&index).map(Vec::as_slice).unwrap_or_default();
             let votes = |hash: ShardHash| claims.iter().filter(|(other, _)| *other == hash).count();
@@ -57,13 +57,13 @@ impl FoundStripe {
         }
     }
     /// Whether enough shards were found to decode the pack.
-    pub fn is_readable(&self) -> bool {
+    pub(crate) fn is_readable(&self) -> bool {
         self.shards.len() >= self.info.scheme.k()
     }
 }
 
 /// Joins the listed stripes with their shard headers. Drops stripes without a header.
-pub fn join_headers(
+pub(crate) fn join_headers(
     listed_stripes: ListedStripes,
     headers: &BTreeMap<StripeId, ShardHeader>,
 ) -> FoundStripes {
@@ -157,19 +157,14 @@ fn listed_from_wire(row: wire::ListedShard) -> Result<Listed, ApiError> {
 }
 
 /// The export stripes found on the nodes.
-pub struct Inventory {
+pub(crate) struct Inventory {
     /// The stripes whose header could be read.
     pub sightings: FoundStripes,
     /// Reasons why a more recent export may have been missed.
     pub doubts: Vec<String>,
 }
 
-/// Finds the export stripes on `nodes`.
-pub async fn exports(context: &RecoveryContext, nodes: &[NodeId]) -> Inventory {
-    exports_in(&Remote { ground: context, exports: true }, context.cluster, nodes, &BTreeMap::new()).await
-}
-
-/// Like [`exports`], from any listing. It reads no header of the `known` stripes.
+/// Finds the export stripes in a listing. It reads no header of the `known` stripes.
 pub(crate) async fn exports_in(
     listing: &dyn Listing,
     cluster: ClusterId,
@@ -206,7 +201,7 @@ pub(crate) async fn exports_in(
 }
 
 /// The exports that were found, and counts of unreadable parts.
-pub struct Assembled {
+pub(crate) struct Assembled {
     /// The exports, assembled from the readable part headers.
     pub exports: Vec<Export>,
     /// Number of parts that cannot be read now but may have enough shards, counting the unreachable
@@ -214,12 +209,6 @@ pub struct Assembled {
     pub unread: u64,
     /// Number of parts that are permanently unreadable.
     pub gone: u64,
-}
-
-/// Reads the header of each part and groups the parts into exports. Retries unreadable parts, since
-/// they may belong to the newest export.
-pub async fn assemble(context: &RecoveryContext, stripes: &FoundStripes, silent: usize) -> Assembled {
-    assemble_from(context.into(), stripes, silent).await
 }
 
 /// Like [`assemble_from`], but reads no header of the `known` exports of which all parts are readable.
@@ -241,7 +230,8 @@ pub(crate) async fn assemble_beside(
     assembled
 }
 
-/// Like [`assemble`], from any source.
+/// Reads the header of each part and groups the parts into exports. Retries unreadable parts, since
+/// they may belong to the newest export.
 pub(crate) async fn assemble_from(source: Source<'_>, stripes: &FoundStripes, silent: usize) -> Assembled {
     let mut parts = Vec::new();
     let mut gone = 0;
@@ -294,7 +284,7 @@ pub(crate) async fn read_range(
 }
 
 /// Reads a whole pack and verifies it against its id.
-pub async fn fetch(context: &RecoveryContext, seen: &FoundStripe) -> Result<Bytes, String> {
+pub(crate) async fn fetch(context: &RecoveryContext, seen: &FoundStripe) -> Result<Bytes, String> {
     fetch_from(context.into(), seen).await
 }
 

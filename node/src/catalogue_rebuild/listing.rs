@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// A shard in a node's index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Listed {
+pub(crate) struct Listed {
     /// The shard's id.
     pub id: ShardId,
     /// Repository it belongs to.
@@ -23,7 +23,7 @@ pub struct Listed {
 
 /// A source of shard lists: the network in production, a map in unit tests.
 #[async_trait]
-pub trait Listing: Send + Sync {
+pub(crate) trait Listing: Send + Sync {
     /// Returns up to `limit` shards after `after` in ascending order, and the cursor for the next
     /// page. The cursor is `None` at the end.
     async fn page(
@@ -38,7 +38,7 @@ pub trait Listing: Send + Sync {
 
 /// The nodes that list shards of one stripe.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ListedStripe {
+pub(crate) struct ListedStripe {
     /// Repository it belongs to.
     pub repo: RepoId,
     /// The pack that the stripe encodes.
@@ -48,10 +48,10 @@ pub struct ListedStripe {
 }
 
 /// The listed stripes, by id.
-pub type ListedStripes = BTreeMap<StripeId, ListedStripe>;
+pub(crate) type ListedStripes = BTreeMap<StripeId, ListedStripe>;
 
 /// An iterator over the stripes on a set of nodes.
-pub struct Walk<'a> {
+pub(crate) struct Walk<'a> {
     listing: &'a dyn Listing,
     cursors: Vec<Cursor>,
     limit: usize,
@@ -67,7 +67,7 @@ struct Cursor {
 
 impl<'a> Walk<'a> {
     /// Starts at the first stripe.
-    pub fn new(listing: &'a dyn Listing, nodes: &[NodeId]) -> Self {
+    pub(crate) fn new(listing: &'a dyn Listing, nodes: &[NodeId]) -> Self {
         let limit = (LISTED_BUFFERED_MAX / nodes.len().max(1)).clamp(1, LISTED_SHARDS_MAX);
         let cursor = |node: &NodeId| {
             let (rows, after, failed) = Default::default();
@@ -77,7 +77,7 @@ impl<'a> Walk<'a> {
     }
 
     /// The next stripe of which any node has a shard.
-    pub async fn next(&mut self) -> Option<(StripeId, ListedStripe)> {
+    pub(crate) async fn next(&mut self) -> Option<(StripeId, ListedStripe)> {
         self.fill().await;
         let first = self.cursors.iter().filter_map(|cursor| cursor.rows.front()).min_by_key(|row| row.id)?;
         let stripe = first.id.stripe;
@@ -101,12 +101,12 @@ impl<'a> Walk<'a> {
     }
 
     /// Whether `node` has listed all of its shards up to the current stripe.
-    pub fn lists(&self, node: NodeId) -> bool {
+    pub(crate) fn lists(&self, node: NodeId) -> bool {
         self.cursors.iter().any(|cursor| cursor.node == node && cursor.failed.is_none())
     }
 
     /// Nodes that stopped answering, with the reason.
-    pub fn failures(&self) -> impl Iterator<Item = (NodeId, &str)> {
+    pub(crate) fn failures(&self) -> impl Iterator<Item = (NodeId, &str)> {
         self.cursors.iter().filter_map(|cursor| Some((cursor.node, cursor.failed.as_deref()?)))
     }
 
@@ -153,7 +153,7 @@ impl Cursor {
 }
 
 /// Reads one matching header for each stripe. Omits stripes for which no node returns one.
-pub async fn headers(
+pub(crate) async fn headers(
     listing: &dyn Listing,
     listed_stripes: &ListedStripes,
 ) -> BTreeMap<StripeId, ShardHeader> {
@@ -184,7 +184,7 @@ pub async fn headers(
 }
 
 /// The pack that a shard's stripe encodes.
-pub fn info_of(header: &ShardHeader) -> PackInfo {
+pub(crate) fn info_of(header: &ShardHeader) -> PackInfo {
     let ShardHeader { cluster, repo, pack, pack_len, scheme, .. } = *header;
     PackInfo { cluster, repo, pack, pack_len, scheme }
 }

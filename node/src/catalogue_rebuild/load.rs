@@ -2,10 +2,10 @@
 //! entries of the increments are replayed. After each export, the state hash must match the one it
 //! records.
 
+use super::FoundStripes;
 use super::chain::{Chain, Export};
 use super::inventory::{FoundStripe, SMALL_READS_IN_FLIGHT, Source, fetch_from};
 use super::retry::with_retries;
-use super::{FoundStripes, RecoveryContext};
 use crate::catalogue::{Catalogue, CatalogueError, ImageReader, ImageWriter, Part, View};
 use crate::raft::machine::Machine;
 use crate::raft::types::open_entry;
@@ -26,21 +26,10 @@ const SMALL_PART_BYTES: u64 = 128 << 10;
 const ENTRIES_PER_BATCH: usize = 16;
 
 /// An export that cannot be used, and the reason.
-pub type Unusable = (ExportId, String);
+pub(crate) type Unusable = (ExportId, String);
 
 /// Loads a chain into a catalogue that is empty or holds an earlier attempt. The inner error names
 /// an export to exclude. The outer error means that the store failed.
-pub async fn load(
-    context: &RecoveryContext,
-    catalogue: &Catalogue,
-    exports: &[Export],
-    stripes: &FoundStripes,
-    chain: &Chain,
-) -> Result<Result<(), Unusable>, CatalogueError> {
-    load_from(context.into(), catalogue, exports, stripes, chain).await
-}
-
-/// Like [`load`], from any source.
 pub(crate) async fn load_from(
     source: Source<'_>,
     catalogue: &Catalogue,

@@ -32,18 +32,18 @@ pub struct Replica {
 
 impl Replica {
     /// The nodes in its catalogue. Empty if they cannot be read.
-    pub fn nodes(&self) -> Vec<NodeRecord> {
+    pub(crate) fn nodes(&self) -> Vec<NodeRecord> {
         self.catalogue.view().and_then(|view| view.nodes()).unwrap_or_default()
     }
     /// Whether its catalogue has applied anything. In an otherwise free store, that is an
     /// unfinished rebuild.
-    pub fn is_half_built(&self) -> bool {
+    pub(crate) fn is_half_built(&self) -> bool {
         self.catalogue.applied() > 0
     }
 }
 
 /// Opens the local replica and classifies its state.
-pub async fn inspect_local_replica(host: &Host) -> (LocalReplica, Option<Replica>) {
+pub(crate) async fn inspect_local_replica(host: &Host) -> (LocalReplica, Option<Replica>) {
     let era = damage::era_of_mark(host.disk.clone()).await;
     let broken = |why: String| (LocalReplica { era, last: 0, free: false, words: why }, None);
     let kv = match host.kv.open(KvRole::Catalogue).await {

@@ -35,7 +35,8 @@ pub(crate) mod testkit;
 #[cfg(test)]
 mod tests;
 
-pub use local::{LocalReplica, Replica, inspect_local_replica};
+pub(crate) use local::inspect_local_replica;
+pub use local::{LocalReplica, Replica};
 
 use crate::catalogue::history::Claim;
 use crate::catalogue::{Catalogue, CatalogueError, NoteKey, View};
@@ -212,7 +213,7 @@ pub struct Rebuilt {
 
 /// The operator's options for a rebuild.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct RebuildOptions {
+pub(crate) struct RebuildOptions {
     /// Perform the rebuild. Otherwise it is a dry run.
     pub confirm: bool,
     /// Proceed even if a more recent catalogue may be recoverable.
@@ -220,20 +221,10 @@ pub struct RebuildOptions {
 }
 
 /// Rebuilds the catalogue on this node from the exports that `nodes` hold, or reports what it would
-/// recover.
+/// recover. If the stores hold several histories, `history` is the operator's choice.
 ///
 /// Nothing takes effect before the last step, so an interrupted rebuild can be repeated. After a
 /// finished rebuild, the call returns the same result again.
-pub async fn rebuild(
-    context: &RecoveryContext,
-    nodes: &[(NodeId, String)],
-    options: RebuildOptions,
-    report: impl Fn(String) + Send + Sync,
-) -> Result<Rebuilt, RecoverError> {
-    rebuild_history(context, nodes, options, None, report).await
-}
-
-/// Like [`rebuild`]. If the stores hold several histories, `history` is the operator's choice.
 pub(crate) async fn rebuild_history(
     context: &RecoveryContext,
     nodes: &[(NodeId, String)],
@@ -402,7 +393,7 @@ fn finished_snapshots(view: &View) -> Result<u64, CatalogueError> {
 /// stored beside the replica, so a node that lost both has a new incarnation.
 ///
 /// The change takes a log index but is in no log. The next export is therefore a full one.
-pub fn clear_incarnations(catalogue: &Catalogue) -> Result<(), CatalogueError> {
+pub(crate) fn clear_incarnations(catalogue: &Catalogue) -> Result<(), CatalogueError> {
     let Some(last) = open_note::<Option<LogId>>(catalogue.note(NoteKey::Applied)?)? else { return Ok(()) };
     let own = LogId::new(last.leader_id, last.index + 1);
     let mut tx = catalogue.begin();
@@ -455,7 +446,7 @@ async fn refuse_others(context: &RecoveryContext, answering: &[NodeId]) -> Resul
 }
 
 /// Every node that should have a replica, with its address.
-pub fn members(view: &View, own: &NodeRecord) -> Result<BTreeMap<NodeId, String>, CatalogueError> {
+pub(crate) fn members(view: &View, own: &NodeRecord) -> Result<BTreeMap<NodeId, String>, CatalogueError> {
     let nodes = view.nodes()?.into_iter().filter(|node| node.state != NodeState::Retired);
     let mut members: BTreeMap<NodeId, String> = nodes.map(|node| (node.id, node.addr)).collect();
     members.insert(own.id, own.addr.clone());
@@ -463,7 +454,7 @@ pub fn members(view: &View, own: &NodeRecord) -> Result<BTreeMap<NodeId, String>
 }
 
 /// Whether the catalogue says that `node` is retired.
-pub fn is_retired(view: &View, node: NodeId) -> Result<bool, CatalogueError> {
+pub(crate) fn is_retired(view: &View, node: NodeId) -> Result<bool, CatalogueError> {
     Ok(view.node(node)?.is_some_and(|node| node.state == NodeState::Retired))
 }
 

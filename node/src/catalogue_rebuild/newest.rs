@@ -25,7 +25,7 @@ pub(crate) struct Others {
 impl Found<'_> {
     /// Tries the chains of exports, newest first, until one loads `into` a catalogue, or into a temporary
     /// one. Notes the exports that fail in `unusable`.
-    pub async fn load_newest(
+    pub(crate) async fn load_newest(
         self,
         into: Option<&Catalogue>,
         unusable: &mut BTreeMap<ExportId, String>,
@@ -43,7 +43,7 @@ impl Found<'_> {
 
     /// Replaces the `newest` history with another, if that is `wanted` or has everything of this one. Also
     /// returns the others if the operator has yet to choose. The inner error says why a choice has failed.
-    pub async fn select_history(
+    pub(crate) async fn select_history(
         self,
         into: Option<&Catalogue>,
         newest: Loaded,

@@ -6,12 +6,12 @@ use std::future::Future;
 use std::time::Duration;
 
 /// The delays between attempts. Each is twice the previous one.
-pub fn backoff_delays() -> impl Iterator<Item = Duration> {
+pub(crate) fn backoff_delays() -> impl Iterator<Item = Duration> {
     (0..RECOVERY_TRIES - 1).map(|nth| Duration::from_millis(RECOVERY_PAUSE_MS << nth))
 }
 
 /// Makes up to [`RECOVERY_TRIES`] attempts. Returns the first success or the last error.
-pub async fn with_retries<T, E, F>(mut attempt: impl FnMut() -> F) -> Result<T, E>
+pub(crate) async fn with_retries<T, E, F>(mut attempt: impl FnMut() -> F) -> Result<T, E>
 where
     F: Future<Output = Result<T, E>>,
 {

@@ -55,7 +55,7 @@ pub(super) struct FormerMembers {
 }
 
 impl FormerMembers {
-    pub fn of(view: &View) -> Result<Self, CatalogueError> {
+    pub(crate) fn of(view: &View) -> Result<Self, CatalogueError> {
         let nodes = view.nodes()?;
         let members = nodes.iter().filter(|node| node.state != NodeState::Retired);
         let ids = members.map(|node| node.id).collect();
@@ -65,7 +65,11 @@ impl FormerMembers {
 
     /// Whether their own stores were taken over, and not old copies. Adoption must have recorded the
     /// shards of packs on the new nodes.
-    pub fn are_all_found(&self, adopted: &View, exports: &FoundStripes) -> Result<bool, CatalogueError> {
+    pub(crate) fn are_all_found(
+        &self,
+        adopted: &View,
+        exports: &FoundStripes,
+    ) -> Result<bool, CatalogueError> {
         let is_listed =
             |id: ShardId| exports.get(&id.stripe).is_some_and(|found| found.shards.contains_key(&id.index));
         Ok(!self.has_ambiguous_successor

@@ -346,11 +346,11 @@ async fn a_finished_rebuild_returns_its_result_again() {
         host,
     };
     let order = RebuildOptions { confirm: true, accept_less: true };
-    let refused = rebuild(&context, &[], order, |_| {}).await;
+    let refused = rebuild_history(&context, &[], order, None, |_| {}).await;
     assert!(matches!(refused, Err(RecoverError::NoExport(0, _))), "{refused:?}");
     let was = Rebuilt { done: true, to: 7, era: 5, ..Rebuilt::default() };
     context.replica.lock().await.1 = Some(was.clone());
-    assert_eq!(rebuild(&context, &[], order, |_| {}).await.unwrap(), was);
+    assert_eq!(rebuild_history(&context, &[], order, None, |_| {}).await.unwrap(), was);
     let _held = context.replica.lock().await;
-    assert!(matches!(rebuild(&context, &[], order, |_| {}).await, Err(RecoverError::Busy)));
+    assert!(matches!(rebuild_history(&context, &[], order, None, |_| {}).await, Err(RecoverError::Busy)));
 }

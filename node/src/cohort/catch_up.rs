@@ -76,7 +76,7 @@ pub fn resume_compactions(cohort: &Cohort) {
 impl Cohort {
     /// Lists, scrubs, repairs, collects garbage and extends locks until nothing more is due. Returns
     /// the errors that remain. Cancel-safe.
-    pub fn catch_up(&self) -> BoxFuture<'_, BTreeSet<String>> {
+    pub(crate) fn catch_up(&self) -> BoxFuture<'_, BTreeSet<String>> {
         Box::pin(async move {
             for member in self.members().0.values().filter(|member| member.node.has_long_scans()) {
                 member.pacer.hurry(scrub::catalogue::NAME);

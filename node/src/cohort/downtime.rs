@@ -26,7 +26,7 @@ pub(super) struct LastRun {
 
 impl LastRun {
     /// Reads the replica of a node that has just started.
-    pub fn observe(&mut self, node: &Shared) {
+    pub(crate) fn observe(&mut self, node: &Shared) {
         let Some(view) = node.view().ok().filter(|view| view.applied() > self.applied) else { return };
         let mut nodes = view.nodes().unwrap_or_default();
         nodes.retain(|node| node.state == NodeState::Down);
@@ -41,7 +41,7 @@ impl LastRun {
 impl Cohort {
     /// Counts the time since the previous run towards the grace period of each node that was down then,
     /// and whose store fails now. `failed` are the nodes that could not start. Only the first call counts.
-    pub fn count_downtime(&self, failed: &[NodeId]) {
+    pub(crate) fn count_downtime(&self, failed: &[NodeId]) {
         let Some(leader) = self.leader().map(|leader| leader.node) else { return };
         let counted = LastRun { applied: u64::MAX, ..LastRun::default() };
         let last = std::mem::replace(&mut *self.last_run.lock().expect("lock poisoned"), counted);
@@ -61,12 +61,12 @@ impl Cohort {
     }
 
     /// Whether a client has an open session, which holds back garbage collection.
-    pub fn has_sessions(&self) -> bool {
+    pub(crate) fn has_sessions(&self) -> bool {
         self.leader().is_some_and(|leader| leader.node.view().is_ok_and(|view| view.counts().sessions > 0))
     }
 
     /// Ends the open sessions, as the expiry of their leases would. The caller knows that no client is left.
-    pub async fn end_sessions(&self) -> Result<(), WorkFailed> {
+    pub(crate) async fn end_sessions(&self) -> Result<(), WorkFailed> {
         let Some(leader) = self.leader().map(|leader| leader.node.ctx.clone()) else { return Ok(()) };
         let open = leader.view()?.sessions(None, PAGE_ROWS_MAX)?.rows;
         let sessions = open.iter().map(|session| session.id).collect();

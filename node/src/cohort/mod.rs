@@ -87,7 +87,7 @@ impl Cohort {
     }
 
     /// Paces the nodes, and calls `on_sleep` whenever they fall asleep. Never returns.
-    pub async fn run(&self, on_sleep: fn()) {
+    async fn run(&self, on_sleep: fn()) {
         let _ = timeout(START_MAX, self.hasten_start()).await;
         let mut log_end = (0, Instant::now());
         loop {
@@ -105,7 +105,7 @@ impl Cohort {
     }
 
     /// Whether this node has started and still runs.
-    pub fn contains(&self, node: NodeId) -> bool {
+    fn contains(&self, node: NodeId) -> bool {
         self.members().0.contains_key(&node)
     }
 
@@ -138,7 +138,7 @@ impl Cohort {
     }
 
     /// A number that changes whenever a client calls one of these nodes.
-    pub fn client_calls(&self) -> u64 {
+    fn client_calls(&self) -> u64 {
         self.members().client_calls()
     }
 
@@ -148,7 +148,7 @@ impl Cohort {
 
     /// Resolves once these nodes know a leader and have compared their catalogue with their stores, or
     /// have taken too long to be waited for.
-    pub async fn started(&self) {
+    async fn started(&self) {
         let began = Instant::now();
         let is_comparing =
             |node: &Shared| matches!(node.store.standing(), Standing::Unconfirmed | Standing::Comparing);

@@ -64,13 +64,8 @@ impl BucketDisk {
         Self::unclaimed(options, &Environment::of_process()).await?.claimed_by(owner).await
     }
 
-    /// Checks that the prefix can be listed. Writes nothing.
-    pub async fn probe(options: &BucketOptions) -> io::Result<()> {
-        Self::unclaimed(options, &Environment::of_process()).await?.list("").await.map(drop)
-    }
-
     /// Connects without claiming the prefix or checking its owner. Sends no request.
-    pub async fn unclaimed(options: &BucketOptions, env: &Environment) -> io::Result<Self> {
+    async fn unclaimed(options: &BucketOptions, env: &Environment) -> io::Result<Self> {
         Self::connect(&Remote::Bucket(options.clone(), ShardOptions::default()), env).await
     }
 

@@ -73,7 +73,7 @@ struct Root {
 }
 
 /// The catalogue's directory below the root.
-pub const CATALOGUE_DIR: &str = "catalogue";
+pub(crate) const CATALOGUE_DIR: &str = "catalogue";
 /// The shards' directory below the root. It may be a separate mount.
 pub const SHARDS_DIR: &str = "shards";
 /// Space reserved for the catalogue, as a multiple of its size. A Raft snapshot is installed beside

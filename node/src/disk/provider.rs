@@ -38,7 +38,7 @@ pub(super) enum Listing {
 }
 
 impl Listing {
-    pub async fn is_recursive(&self) -> object_store::Result<bool> {
+    pub(crate) async fn is_recursive(&self) -> object_store::Result<bool> {
         match self {
             Listing::Recursive => Ok(true),
             Listing::ByDirectory => Ok(false),
@@ -48,7 +48,7 @@ impl Listing {
 }
 
 impl Connection {
-    pub fn to(store: Arc<dyn ObjectStore>) -> Self {
+    pub(crate) fn to(store: Arc<dyn ObjectStore>) -> Self {
         let queue = Arc::<Scheduler>::default().queue("", BUCKET_CONNECTIONS);
         Connection {
             store,

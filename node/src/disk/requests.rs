@@ -40,13 +40,13 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    pub async fn send<T>(&self, request: Request, attempt: Attempt<'_, '_, T>) -> Result<T> {
+    pub(crate) async fn send<T>(&self, request: Request, attempt: Attempt<'_, '_, T>) -> Result<T> {
         let slot = self.queue.admit(request).await;
         self.send_in(&slot, attempt).await.inspect(|_| slot.complete())
     }
 
     /// The request must be idempotent.
-    pub async fn send_in<T>(&self, slot: &Slot, attempt: Attempt<'_, '_, T>) -> Result<T> {
+    pub(crate) async fn send_in<T>(&self, slot: &Slot, attempt: Attempt<'_, '_, T>) -> Result<T> {
         let _wait = Wait::for_named(&self.name);
         for _ in 0..REPEATS_MAX {
             if self.queue.is_given_up() && !slot.is_check() {
@@ -69,7 +69,11 @@ impl Requests {
     }
 
     /// Sends a request that must not be repeated after an outage.
-    pub async fn send_once<T>(&self, slot: &Slot, request: impl Future<Output = Result<T>>) -> Result<T> {
+    pub(crate) async fn send_once<T>(
+        &self,
+        slot: &Slot,
+        request: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
         let _wait = Wait::for_named(&self.name);
         self.until_silent(slot.run(request)).await.unwrap_or_else(|| Err(no_answer()))
     }
@@ -108,7 +112,7 @@ impl Requests {
 
     /// Converts a provider error to an I/O error. The result is never `NotFound`, nor a kind that the
     /// store treats as corruption.
-    pub fn to_io_error(&self, error: Error) -> io::Error {
+    pub(crate) fn to_io_error(&self, error: Error) -> io::Error {
         self.ownership_in_doubt.store(true, Ordering::Relaxed);
         let kind = match &error {
             _ if failure::is_full(&error) => ErrorKind::StorageFull,

@@ -23,13 +23,13 @@ pub(super) struct Versions {
 }
 
 impl Versions {
-    pub fn new(bucket: Arc<VersionedBucket>) -> Self {
+    pub(crate) fn new(bucket: Arc<VersionedBucket>) -> Self {
         let (store, http) = bucket.clients();
         Versions { store, http, bucket }
     }
 
     /// Deletes an object version by version. False if a plain DELETE is still needed.
-    pub async fn delete_all(&self, key: &Path) -> Result<bool, Error> {
+    pub(crate) async fn delete_all(&self, key: &Path) -> Result<bool, Error> {
         if !self.bucket.has_versions() {
             return Ok(false);
         }
@@ -49,7 +49,7 @@ impl Versions {
     }
 
     /// Deletes the version that has just been overwritten.
-    pub async fn delete_replaced(&self, key: &Path, version: &str) -> Result<(), Error> {
+    pub(crate) async fn delete_replaced(&self, key: &Path, version: &str) -> Result<(), Error> {
         // A server without versions may ignore the id and delete the new object, so ask it first.
         let ask = GetOptions { version: Some(version.into()), head: true, ..GetOptions::default() };
         let is_kept = self.store.get_opts(key, ask).await?.meta.version.as_deref() == Some(version);

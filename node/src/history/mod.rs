@@ -90,7 +90,7 @@ pub(crate) struct HistoryChecker {
 }
 
 impl HistoryChecker {
-    pub fn new(ctx: Arc<NodeContext>) -> Self {
+    pub(crate) fn new(ctx: Arc<NodeContext>) -> Self {
         HistoryChecker { ctx, undecided_since: None }
     }
 

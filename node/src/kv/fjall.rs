@@ -48,7 +48,7 @@ const SEALED_MEMTABLES_MAX: usize = 3;
 const FLUSH_POLL: Duration = Duration::from_millis(5);
 
 /// An open database.
-pub struct FjallStore {
+pub(crate) struct FjallStore {
     db: Database,
     path: PathBuf,
     tables: RwLock<BTreeMap<Table, Keyspace>>,
@@ -67,7 +67,7 @@ pub struct FjallStore {
 impl FjallStore {
     /// Opens or creates the database in `path`, with `cache_bytes` for blocks read from disk.
     /// Blocks the thread.
-    pub fn open(path: &Path, cache_bytes: u64) -> Result<Arc<dyn Kv>, KvError> {
+    pub(crate) fn open(path: &Path, cache_bytes: u64) -> Result<Arc<dyn Kv>, KvError> {
         Ok(Arc::new(Self::open_own(path, cache_bytes)?))
     }
 

@@ -56,7 +56,7 @@ pub fn delete(table: Table, key: impl Into<Vec<u8>>) -> KvOp {
 
 /// A record with its key.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Row {
+pub(crate) struct Row {
     /// The record's key within its table.
     pub key: Vec<u8>,
     /// Format version of the payload.
@@ -66,7 +66,7 @@ pub struct Row {
 }
 
 /// Checksummed access to a store, or to a frozen view of one ([`FrozenRecords`]). Cheap to clone.
-pub struct Records<K: KvRead + ?Sized = dyn Kv> {
+pub(crate) struct Records<K: KvRead + ?Sized = dyn Kv> {
     store: Arc<K>,
     /// The reason, once a write has failed.
     failed: Arc<watch::Sender<Option<String>>>,
@@ -75,7 +75,7 @@ pub struct Records<K: KvRead + ?Sized = dyn Kv> {
 }
 
 /// Checksummed access to a frozen view.
-pub type FrozenRecords = Records<dyn KvRead>;
+pub(crate) type FrozenRecords = Records<dyn KvRead>;
 
 impl<K: KvRead + ?Sized> Clone for Records<K> {
     fn clone(&self) -> Self {
@@ -85,17 +85,23 @@ impl<K: KvRead + ?Sized> Clone for Records<K> {
 
 impl<K: KvRead + ?Sized> Records<K> {
     /// Wraps `store`.
-    pub fn new(store: Arc<K>) -> Self {
+    pub(crate) fn new(store: Arc<K>) -> Self {
         let nothing = || Arc::new(watch::Sender::new(None));
         Records { store, failed: nothing(), damaged: nothing() }
     }
     /// Version and payload under a key.
-    pub fn get(&self, table: Table, key: &[u8]) -> Result<Option<(u8, Vec<u8>)>, KvError> {
+    pub(crate) fn get(&self, table: Table, key: &[u8]) -> Result<Option<(u8, Vec<u8>)>, KvError> {
         let read = || self.store.get(table, key)?.map(|value| open_record(table, key, &value)).transpose();
         self.record_corruption(read())
     }
     /// Up to `limit` records with `from <= key < to`, ascending. One bad record fails the call.
-    pub fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, KvError> {
+    pub(crate) fn scan(
+        &self,
+        table: Table,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+    ) -> Result<Vec<Row>, KvError> {
         let read = || {
             let pairs = self.store.scan(table, from, to, limit)?;
             pairs.into_iter().map(|pair| open_row(table, pair)).collect()
@@ -103,7 +109,7 @@ impl<K: KvRead + ?Sized> Records<K> {
         self.record_corruption(read())
     }
     /// Like [`Records::scan`], but stops after the record that reaches `bytes_max`.
-    pub fn scan_some(
+    pub(crate) fn scan_some(
         &self,
         table: Table,
         from: &[u8],
@@ -118,20 +124,20 @@ impl<K: KvRead + ?Sized> Records<K> {
         self.record_corruption(read())
     }
     /// The record with the greatest key in `from <= key < to`.
-    pub fn last(&self, table: Table, from: &[u8], to: &[u8]) -> Result<Option<Row>, KvError> {
+    pub(crate) fn last(&self, table: Table, from: &[u8], to: &[u8]) -> Result<Option<Row>, KvError> {
         let read = || self.store.last(table, from, to)?.map(|pair| open_row(table, pair)).transpose();
         self.record_corruption(read())
     }
     /// The first corruption found, if any.
-    pub fn damage(&self) -> Option<String> {
+    pub(crate) fn damage(&self) -> Option<String> {
         self.damaged.borrow().clone()
     }
     /// Records corruption that was detected by other means than a record's checksum.
-    pub fn note_damage(&self, what: String) {
+    pub(crate) fn note_damage(&self, what: String) {
         self.damaged.send_if_modified(|known| known.is_none() && known.replace(what).is_none());
     }
     /// Resolves with a description once corruption has been found. Cancel-safe.
-    pub async fn damaged(&self) -> String {
+    pub(crate) async fn damaged(&self) -> String {
         let mut damaged = self.damaged.subscribe();
         let what = damaged.wait_for(Option::is_some).await.ok().and_then(|what| what.clone());
         // `self` owns the sender, so the channel cannot close.
@@ -151,22 +157,22 @@ impl<K: KvRead + ?Sized> Records<K> {
 impl Records {
     /// Applies a batch made with [`put`] and [`delete`]: atomic, visible at once, durable after a
     /// flush.
-    pub fn write(&self, batch: Vec<KvOp>) -> Result<(), KvError> {
+    pub(crate) fn write(&self, batch: Vec<KvOp>) -> Result<(), KvError> {
         self.record_failure(self.store.write(batch))
     }
     /// Durability barrier.
-    pub async fn flush(&self) -> Result<(), KvError> {
+    pub(crate) async fn flush(&self) -> Result<(), KvError> {
         self.record_failure(self.store.flush().await)
     }
     /// A view that later writes do not change.
-    pub fn freeze(&self) -> Result<FrozenRecords, KvError> {
+    pub(crate) fn freeze(&self) -> Result<FrozenRecords, KvError> {
         let store = self.record_corruption(self.store.freeze())?;
         Ok(Records { store, failed: self.failed.clone(), damaged: self.damaged.clone() })
     }
     /// Resolves with the reason once a write has failed. The engine then rejects all writes until
     /// it is reopened, so a node that kept running would look healthy but make no progress.
     /// Cancel-safe.
-    pub async fn failed(&self) -> String {
+    pub(crate) async fn failed(&self) -> String {
         let mut failed = self.failed.subscribe();
         loop {
             if let Some(why) = failed.borrow_and_update().clone()

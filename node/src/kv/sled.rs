@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// An open index. All tables share one tree, with the table number as a key prefix, because sled's
 /// batches are atomic only within a tree.
-pub struct SledStore {
+pub(crate) struct SledStore {
     db: sled::Db,
     file: Arc<File>,
     /// Set by the engine's first panic, after which its in-memory state cannot be trusted.
@@ -28,7 +28,7 @@ pub struct SledStore {
 
 impl SledStore {
     /// Opens or creates the index in `path`. Blocks the thread.
-    pub fn open(path: &Path, cache_bytes: u64) -> Result<Arc<dyn Kv>, KvError> {
+    pub(crate) fn open(path: &Path, cache_bytes: u64) -> Result<Arc<dyn Kv>, KvError> {
         let broken = Arc::new(AtomicBool::new(false));
         let config = sled::Config::new()
             .path(path)

@@ -17,7 +17,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 /// The traffic of one task.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Traffic {
+pub(crate) struct Traffic {
     /// The target node.
     pub to: NodeId,
     /// Bytes written on the target node.
@@ -28,7 +28,7 @@ pub struct Traffic {
 
 /// The budget that a task has to wait for.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BudgetExceeded {
+pub(crate) enum BudgetExceeded {
     /// The target node's rate limit is reached.
     #[error("node {0} has reached its rate budget")]
     Node(NodeId),
@@ -45,14 +45,14 @@ pub enum BudgetExceeded {
 
 impl BudgetExceeded {
     /// Whether this is a rate limit, which clears within moments.
-    pub fn is_short(&self) -> bool {
+    pub(crate) fn is_short(&self) -> bool {
         matches!(self, BudgetExceeded::Node(_) | BudgetExceeded::Rate(..))
     }
 }
 
 /// The limits and their current usage.
 #[derive(Debug)]
-pub struct Budgets {
+pub(crate) struct Budgets {
     limits: Upkeep,
     /// Token buckets. A balance is negative after a task larger than it.
     nodes: BTreeMap<NodeId, Bucket>,
@@ -73,13 +73,13 @@ impl Default for SharedBudgets {
 }
 
 impl SharedBudgets {
-    pub fn lock(&self) -> MutexGuard<'_, Budgets> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Budgets> {
         self.0.lock().expect("lock poisoned")
     }
 
     /// Charges the traffic if it may start now. The repair scheduler applies new `limits` shortly, and
     /// until then nothing starts.
-    pub fn admit(&self, limits: &Upkeep, traffic: &Traffic) -> Result<(), BudgetExceeded> {
+    pub(crate) fn admit(&self, limits: &Upkeep, traffic: &Traffic) -> Result<(), BudgetExceeded> {
         let mut budgets = self.lock();
         if budgets.limits != *limits {
             return Err(BudgetExceeded::Node(traffic.to));
@@ -109,7 +109,7 @@ impl Bucket {
 
 impl Budgets {
     /// Creates unlimited budgets whose day starts at `now`.
-    pub fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         Budgets {
             limits: Upkeep::default(),
             nodes: BTreeMap::new(),
@@ -122,7 +122,7 @@ impl Budgets {
 
     /// Applies these limits, and starts a new day if the last one is over. Returns true if the
     /// limits or the day changed, in which case deferred tasks may be able to start.
-    pub fn limit(&mut self, limits: Upkeep, now: Instant) -> bool {
+    pub(crate) fn limit(&mut self, limits: Upkeep, now: Instant) -> bool {
         let is_over = now - self.day >= DAY;
         let are_others = limits != self.limits;
         if is_over {
@@ -134,12 +134,12 @@ impl Budgets {
     }
 
     /// Spending in the current day, in millionths of the currency unit.
-    pub fn spent_micros(&self) -> u64 {
+    pub(crate) fn spent_micros(&self) -> u64 {
         self.spent_micros
     }
 
     /// Checks whether a task with this traffic may start.
-    pub fn may_begin(&mut self, load: &Traffic, now: Instant) -> Result<(), BudgetExceeded> {
+    pub(crate) fn may_begin(&mut self, load: &Traffic, now: Instant) -> Result<(), BudgetExceeded> {
         self.check_day(load)?;
         self.check_rates(load, now)
     }
@@ -185,11 +185,11 @@ impl Budgets {
     }
 
     /// Charges a starting task.
-    pub fn charge(&mut self, load: &Traffic) {
+    pub(crate) fn charge(&mut self, load: &Traffic) {
         self.book(load, 1);
     }
     /// Replaces a task's expected traffic by its actual traffic.
-    pub fn correct(&mut self, expected: &Traffic, moved: &Traffic) {
+    pub(crate) fn correct(&mut self, expected: &Traffic, moved: &Traffic) {
         self.book(expected, -1);
         self.book(moved, 1);
     }

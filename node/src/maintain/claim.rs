@@ -20,18 +20,18 @@ pub(crate) struct Claims(Mutex<Vec<(StripeId, u32)>>);
 
 impl Claims {
     /// Must precede the stripe's upload. One that is added during [`Self::hold`] needs a margin of half a term.
-    pub async fn add(&self, ctx: &NodeContext, stripe: StripeId) -> Result<(), WorkFailed> {
+    pub(crate) async fn add(&self, ctx: &NodeContext, stripe: StripeId) -> Result<(), WorkFailed> {
         ctx.propose_leading(Claim::command([Claim::Stripe(stripe)])).await?;
         self.stripes().push((stripe, 0));
         Ok(())
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.stripes().len()
     }
 
     /// Renews the claims for as long as the `upload` takes. That ends by itself once it makes no progress.
-    pub async fn hold<T>(
+    pub(crate) async fn hold<T>(
         &self,
         ctx: &NodeContext,
         term: Duration,
@@ -41,7 +41,7 @@ impl Claims {
     }
 
     /// Claims a stripe during the `upload` of another node, which starts as soon as that sees the claim.
-    pub async fn hold_one<T>(
+    pub(crate) async fn hold_one<T>(
         ctx: &NodeContext,
         stripe: StripeId,
         term: Duration,

@@ -59,7 +59,7 @@ impl NodeContext {
     }
 
     /// A linearizable read: the view includes everything acknowledged before this call.
-    pub async fn confirmed_view(&self) -> Result<View, WorkFailed> {
+    pub(crate) async fn confirmed_view(&self) -> Result<View, WorkFailed> {
         self.consensus.read_index().await?;
         Ok(self.view()?)
     }
@@ -71,25 +71,25 @@ impl NodeContext {
 
     /// Proposes a command only if this node leads. A leader's own decisions must not be forwarded
     /// to its successor, which may have newer information.
-    pub async fn propose_leading(&self, command: Command) -> Result<Reply, WorkFailed> {
+    pub(crate) async fn propose_leading(&self, command: Command) -> Result<Reply, WorkFailed> {
         refusal_to_error(self.consensus.propose_leading(command).await?)
     }
 
     /// The term in which this node leads, if it does.
-    pub fn leading(&self) -> Option<u64> {
+    pub(crate) fn leading(&self) -> Option<u64> {
         let leadership = *self.consensus.leadership().borrow();
         leadership.own.then_some(leadership.term)
     }
 
     /// The status as the leader observes it, if it answers in time.
-    pub async fn leader_status(&self, timeout_ms: u64) -> Option<StatusReply> {
+    pub(crate) async fn leader_status(&self, timeout_ms: u64) -> Option<StatusReply> {
         let mut leader = channel::admin(self.peers.channel(self.consensus.leader()?)?);
         let call = tokio::time::timeout(Duration::from_millis(timeout_ms), leader.status(StatusRequest {}));
         Some(call.await.ok()?.ok()?.into_inner())
     }
 
     /// What a node has observed, if it answers in time.
-    pub async fn facts_of(&self, node: NodeId) -> Option<NodeFacts> {
+    pub(crate) async fn facts_of(&self, node: NodeId) -> Option<NodeFacts> {
         let mut peer = channel::observer(self.peers.channel(node)?);
         let call = peer.get_node_facts(GetFactsRequest::default());
         Some(
@@ -103,7 +103,7 @@ impl NodeContext {
 
     /// Whether automatic deletion is paused because the catalogue was recovered recently, or does
     /// not explain the exports in this store.
-    pub fn is_deletion_paused(&self) -> bool {
+    pub(crate) fn is_deletion_paused(&self) -> bool {
         self.is_recently_recovered() || self.store.standing() != Standing::Current
     }
 
@@ -112,7 +112,7 @@ impl NodeContext {
     }
 
     /// The period within which every shard is re-read.
-    pub fn scrub_period(&self) -> Result<Duration, CatalogueError> {
+    pub(crate) fn scrub_period(&self) -> Result<Duration, CatalogueError> {
         let every_ms = self.view()?.upkeep()?.scrub_every_ms;
         Ok(every_ms.map_or(self.timing.scrub_period, Duration::from_millis))
     }

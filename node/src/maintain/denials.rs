@@ -20,7 +20,7 @@ struct Window {
 
 impl Denials {
     /// Counts a denial, and logs it unless the client has reached the limit.
-    pub fn note(&self, client: &Name, why: &dyn std::fmt::Display) {
+    pub(crate) fn note(&self, client: &Name, why: &dyn std::fmt::Display) {
         let now = Instant::now();
         let mut all = self.0.lock().expect("lock poisoned");
         all.retain(|_, window| window.is_recent(now));
@@ -45,7 +45,7 @@ impl Denials {
     }
 
     /// Whether the client has reached the limit, so that its denials are no longer recorded.
-    pub fn is_rate_limited(&self, client: &Name) -> bool {
+    pub(crate) fn is_rate_limited(&self, client: &Name) -> bool {
         let all = self.0.lock().expect("lock poisoned");
         let now = Instant::now();
         all.get(client).is_some_and(|window| window.is_recent(now) && window.count >= DENIALS_RECORDED_MAX)

@@ -45,7 +45,7 @@ struct Table {
 
 impl Leases {
     /// Creates an empty table that grants leases of the given length.
-    pub fn new(lease: Duration) -> Self {
+    pub(crate) fn new(lease: Duration) -> Self {
         Leases { lease, table: Arc::default() }
     }
 
@@ -53,7 +53,7 @@ impl Leases {
     /// session is open. Returns false if the lease has expired or the table belongs to another
     /// term.
     #[must_use]
-    pub fn renew(&self, term: u64, session: SessionId, now: Instant) -> bool {
+    pub(crate) fn renew(&self, term: u64, session: SessionId, now: Instant) -> bool {
         let mut table = self.table();
         let ending = table.ending.contains(&session) && !mutant(Mutant::RenewEnding);
         if table.term != Some(term) || ending {
@@ -65,7 +65,7 @@ impl Leases {
 
     /// Reconciles the table with the open sessions and returns those that have expired. An unknown
     /// session gets a full lease: it was opened just now, or under an earlier leader.
-    pub fn step(&self, open: &[SessionId], now: Instant) -> Vec<SessionId> {
+    fn step(&self, open: &[SessionId], now: Instant) -> Vec<SessionId> {
         let mut table = self.table();
         let former = std::mem::take(&mut table.until);
         table.until =
@@ -81,7 +81,7 @@ impl Leases {
 
     /// Sets the term in which this node leads, if any. A change of term clears the table: a leader
     /// must not end a session based on what it saw in an earlier term.
-    pub fn lead(&self, term: Option<u64>) {
+    fn lead(&self, term: Option<u64>) {
         let mut table = self.table();
         if table.term != term {
             *table = Table { term, ..Table::default() };
@@ -100,7 +100,7 @@ impl Leases {
 }
 
 /// The leader's worker that ends sessions whose lease has expired.
-pub struct LeaseWorker {
+pub(crate) struct LeaseWorker {
     ctx: Arc<NodeContext>,
     leases: Leases,
 }

@@ -19,11 +19,11 @@ pub(super) struct Metered<'a> {
 }
 
 impl<'a> Metered<'a> {
-    pub fn new(ctx: &'a NodeContext, nodes: Vec<NodeRecord>) -> Self {
+    pub(crate) fn new(ctx: &'a NodeContext, nodes: Vec<NodeRecord>) -> Self {
         Metered { ctx, nodes, links: Mutex::default() }
     }
 
-    pub fn links(&self) -> Links {
+    pub(crate) fn links(&self) -> Links {
         self.links.lock().expect("lock poisoned").clone()
     }
 

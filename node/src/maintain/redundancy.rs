@@ -131,7 +131,7 @@ async fn scan_now(view: &View, nodes: Vec<NodeRecord>) -> Result<Scanned, Catalo
 }
 
 /// The worker that scans catalogues too large to scan during a status call, one page per step.
-pub struct RedundancyScanner {
+pub(crate) struct RedundancyScanner {
     ctx: Arc<NodeContext>,
     health: FailureDetector,
     cache: RedundancyCache,

@@ -127,7 +127,7 @@ async fn stage(
 
 impl ChunkIndex {
     /// The places of all these chunks. `None` if only the whole catalogue can tell, or would cost less.
-    pub async fn locate(
+    pub(crate) async fn locate(
         &self,
         source: Source<'_>,
         outline: &View,

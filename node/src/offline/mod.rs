@@ -116,7 +116,7 @@ pub fn open(nodes: Vec<NodeDir>) -> BoxFuture<'static, Result<Offline, OfflineEr
 }
 
 /// Like [`open`], for the history with this id. Without an id, also returns the other histories.
-pub fn open_history(
+fn open_history(
     nodes: Vec<NodeDir>,
     history: Option<String>,
 ) -> BoxFuture<'static, Result<(Offline, Forks), OfflineError>> {

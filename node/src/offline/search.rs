@@ -53,7 +53,7 @@ pub(super) struct Search {
 
 impl Search {
     /// Lists the shards. Also returns a description of each node directory that failed.
-    pub async fn begin(nodes: Vec<super::NodeDir>, loader: Loader) -> (Self, Vec<String>) {
+    pub(crate) async fn begin(nodes: Vec<super::NodeDir>, loader: Loader) -> (Self, Vec<String>) {
         let (shards, left, failures) = StoredShards::list(nodes, loader.report).await;
         let found = FoundStripes::new();
         let peeked = BTreeMap::new();
@@ -75,7 +75,7 @@ impl Search {
         )
     }
 
-    pub fn source(&self, cluster: ClusterId) -> Source<'_> {
+    pub(crate) fn source(&self, cluster: ClusterId) -> Source<'_> {
         Source {
             cluster,
             io: &self.shards,
@@ -86,7 +86,7 @@ impl Search {
     }
 
     /// Inspects the stripes that may well be exports. Returns the cached catalogue, if that has helped.
-    pub async fn inspect_likely(&mut self) -> Option<Cached> {
+    pub(crate) async fn inspect_likely(&mut self) -> Option<Cached> {
         if self.left.len() <= STRIPES_FEW {
             self.inspect(|_, _| true).await;
             return None;
@@ -105,7 +105,10 @@ impl Search {
     }
 
     /// Inspects every stripe that is not a pack of `catalogue`. Returns whether any is an export.
-    pub async fn inspect_unexplained(&mut self, catalogue: Option<&View>) -> Result<bool, CatalogueError> {
+    pub(crate) async fn inspect_unexplained(
+        &mut self,
+        catalogue: Option<&View>,
+    ) -> Result<bool, CatalogueError> {
         let before = self.found.len();
         let mut unexplained = BTreeSet::new();
         for stripe in self.left.keys() {
@@ -218,7 +221,7 @@ impl Search {
 
     /// Groups `stripes` into exports. Several parts whose headers agree confirm each other, so only
     /// the headers of the others are read again and verified.
-    pub async fn assemble(&self, cluster: ClusterId, stripes: &FoundStripes) -> Assembled {
+    pub(crate) async fn assemble(&self, cluster: ClusterId, stripes: &FoundStripes) -> Assembled {
         let readable = stripes.iter().filter(|(_, found)| found.is_readable());
         let peeked = readable.filter_map(|(stripe, _)| Some((*self.peeked.get(stripe)?, *stripe)));
         let mut confirmed = chain::assemble(peeked.filter(|(part, _)| part.cluster == cluster));

@@ -26,13 +26,13 @@ pub(crate) fn compactions_at_once(nodes: usize, is_repairing: bool) -> usize {
 pub(crate) struct RebuildLoad(BTreeMap<NodeId, usize>);
 
 impl RebuildLoad {
-    pub fn of<'a>(running: impl IntoIterator<Item = &'a Rebuild>) -> Self {
+    pub(crate) fn of<'a>(running: impl IntoIterator<Item = &'a Rebuild>) -> Self {
         let mut load = RebuildLoad(BTreeMap::new());
         running.into_iter().for_each(|task| load.add(task));
         load
     }
 
-    pub fn add(&mut self, task: &Rebuild) {
+    pub(crate) fn add(&mut self, task: &Rebuild) {
         let mut nodes: Vec<NodeId> = nodes_of(task).collect();
         nodes.sort_unstable();
         nodes.dedup();
@@ -40,7 +40,7 @@ impl RebuildLoad {
     }
 
     /// Whether every node of the task can take part in another rebuild, and its sources in `extra` more.
-    pub fn admits(&self, task: &Rebuild, extra: usize) -> bool {
+    pub(crate) fn admits(&self, task: &Rebuild, extra: usize) -> bool {
         let limit = |node| BUILDS_IN_FLIGHT_MAX + if node == task.to { 0 } else { extra };
         nodes_of(task).all(|node| self.0.get(&node).is_none_or(|count| *count < limit(node)))
     }
@@ -63,17 +63,17 @@ fn is_move(task: &Rebuild) -> bool {
 pub(crate) struct MoveWindow(usize);
 
 impl MoveWindow {
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         self.0
     }
 
     /// What the window adds to the limits of this task.
-    pub fn extra_for(&self, task: &Rebuild) -> usize {
+    pub(crate) fn extra_for(&self, task: &Rebuild) -> usize {
         if is_move(task) { self.0 } else { 0 }
     }
 
     /// Records how long a task took, or `None` if it failed.
-    pub fn record(&mut self, task: &Rebuild, took: Option<Duration>) {
+    pub(crate) fn record(&mut self, task: &Rebuild, took: Option<Duration>) {
         let is_quick = is_move(task) && took.is_some_and(|took| took <= Duration::from_millis(MOVE_QUICK_MS));
         self.0 = if is_quick { MOVES_EXTRA_MAX.min(self.0 + 1) } else { self.0 / 2 };
     }

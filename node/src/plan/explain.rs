@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 /// The state of one shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ShardState {
+pub(crate) enum ShardState {
     /// On a reachable node.
     Good,
     /// On an unreachable node that is expected back.
@@ -28,7 +28,7 @@ pub enum ShardState {
 
 impl ShardState {
     /// Lower-case word used on the wire and in JSON.
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             ShardState::Good => "good",
             ShardState::Silent => "silent",
@@ -41,7 +41,7 @@ impl ShardState {
 
 /// The explanation of one shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ShardExplanation {
+pub(crate) struct ShardExplanation {
     /// The shard's state.
     pub state: ShardState,
     /// The recorded holder. For a bad shard, the node with the corrupt copy.
@@ -52,7 +52,7 @@ pub struct ShardExplanation {
 
 /// The explanation of one stripe.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct StripeExplanation {
+pub(crate) struct StripeExplanation {
     /// Whether the stripe is fully redundant, counting shards on unreachable nodes.
     pub at_target: bool,
     /// Reachable shards beyond k, now and after the worst loss of one region.
@@ -68,7 +68,7 @@ pub struct StripeExplanation {
 }
 
 /// Explains the first pack of a view.
-pub fn explain_stripe(view: &PlanView) -> Option<StripeExplanation> {
+pub(crate) fn explain_stripe(view: &PlanView) -> Option<StripeExplanation> {
     let pack = view.packs.first()?;
     let stripe = &pack.stripe;
     let region = |id: NodeId| view.nodes.get(&id).map(|node| &node.region);
@@ -122,7 +122,7 @@ fn answering<'a>(view: &'a PlanView, pack: &'a PackRecord) -> impl Iterator<Item
 
 /// Shards and their bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Shards {
+pub(crate) struct Shards {
     /// Number of shards.
     pub count: u64,
     /// Their total size in bytes.
@@ -138,7 +138,7 @@ impl Shards {
 
 /// The data that depends on one node.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct NodeExplanation {
+pub(crate) struct NodeExplanation {
     /// Shards that the catalogue records there.
     pub held: Shards,
     /// Packs with a shard on the node, keyed by their reachable shards beyond k.
@@ -150,19 +150,19 @@ pub struct NodeExplanation {
 }
 
 /// A scan of one node's packs in progress.
-pub struct NodeScan {
+pub(crate) struct NodeScan {
     node: NodeId,
     explanation: NodeExplanation,
 }
 
 impl NodeScan {
     /// Starts a scan of `node`.
-    pub fn begin(node: NodeId) -> Self {
+    pub(crate) fn begin(node: NodeId) -> Self {
         NodeScan { node, explanation: NodeExplanation::default() }
     }
 
     /// Adds a page of the node's packs.
-    pub fn feed(&mut self, view: &PlanView) {
+    pub(crate) fn feed(&mut self, view: &PlanView) {
         for pack in &view.packs {
             let here = pack.stripe.shards.iter().filter(|shard| shard.node == Some(self.node)).count();
             self.explanation.held.add(here as u64, pack.stripe.shard_len);
@@ -183,7 +183,7 @@ impl NodeScan {
     }
 
     /// Finishes the scan and returns the result.
-    pub fn end(self) -> NodeExplanation {
+    pub(crate) fn end(self) -> NodeExplanation {
         self.explanation
     }
 

@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The export planner's input.
 #[derive(Clone, Copy, Debug)]
-pub struct ExportView<'a> {
+pub(crate) struct ExportView<'a> {
     /// Recorded exports, oldest first.
     pub exports: &'a [ExportRecord],
     /// All nodes.
@@ -44,7 +44,7 @@ pub struct ExportView<'a> {
 
 /// What to export.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Export {
+pub(crate) enum Export {
     /// The whole catalogue.
     Base,
     /// The log after this entry.
@@ -67,7 +67,7 @@ const ENTRIES_MAX: u64 = 500;
 const PAUSE_INTERVALS: u64 = 10;
 
 /// Returns the export that is due, if any.
-pub fn plan_export(view: &ExportView<'_>) -> Option<Export> {
+pub(crate) fn plan_export(view: &ExportView<'_>) -> Option<Export> {
     let days =
         newest_chain(view.exports).first().map_or(1, |base| base.bytes / EXPORT_BASE_DAILY_BYTES).max(1);
     plan_within(view, EXPORT_BASE_AGE_MS.saturating_mul(days), EXPORT_INCREMENTS_MAX)
@@ -261,7 +261,7 @@ fn largest_survivable_loss(regions: Vec<&Region>) -> Option<Policy> {
 
 /// Chooses an export's nodes and scheme. The export survives the loss of any one provider, however
 /// few nodes the other providers have.
-pub fn export_layout(candidates: Vec<Candidate>) -> (Vec<Candidate>, Scheme) {
+fn export_layout(candidates: Vec<Candidate>) -> (Vec<Candidate>, Scheme) {
     export_layout_for(&[], candidates)
 }
 

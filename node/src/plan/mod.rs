@@ -24,9 +24,9 @@ pub mod garbage;
 pub mod retention;
 
 pub use garbage::{GarbagePlan, Totals, plan_garbage};
-pub use repair::{PlanView, RepairPlan, plan_repair};
-pub use retention::{candidate, plan_retention};
-pub use scan::{RepairScan, condemned_of, leaves, packs_of, policies_of, view_of_pack};
+pub(crate) use repair::{PlanView, plan_repair};
+pub(crate) use retention::candidate;
+pub(crate) use scan::{RepairScan, condemned_of, leaves, packs_of, policies_of, view_of_pack};
 
 use farshore_core::catalogue::Migration;
 use farshore_core::id::{NodeId, PackNo, RepoId, StripeId};
@@ -36,7 +36,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// A unit of repair work.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Task {
+pub(crate) enum Task {
     /// Make shard `index` of a pack durable on a node that should hold it, then record it.
     Rebuild(Rebuild),
 }
@@ -44,7 +44,7 @@ pub enum Task {
 /// Rebuilds or moves one shard. Each task stands alone: it does not depend on any other task
 /// succeeding.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Rebuild {
+pub(crate) struct Rebuild {
     /// The pack that the shard belongs to.
     pub pack: PackNo,
     /// The pack's repository.
@@ -70,18 +70,13 @@ pub struct Rebuild {
 }
 
 impl Rebuild {
-    /// The task's sort key in the repair queue.
-    pub fn urgency(&self) -> Urgency {
-        (self.priority, self.pack, self.index)
-    }
-
     /// Whether it restores a lost shard of a pack that one more failure would destroy.
     pub(crate) fn is_urgent(&self) -> bool {
         self.priority.spare <= 0 && self.from_holders.iter().all(|(index, _)| *index != self.index)
     }
 
     /// Like [`Rebuild::urgency`], but a pack's reclaims sort first because they transfer nothing.
-    pub fn order(&self) -> (Priority, PackNo, bool, u8) {
+    pub(crate) fn order(&self) -> (Priority, PackNo, bool, u8) {
         (self.priority, self.pack, !self.reclaims, self.index)
     }
 }
@@ -89,7 +84,7 @@ impl Rebuild {
 /// Reorders tasks, given by urgency, for fairness. Every second slot goes to the most urgent task,
 /// and the others go round-robin to the repositories. Otherwise a tenant that adds degraded packs
 /// faster than they are repaired would starve the rest.
-pub fn take_turns(tasks: &mut VecDeque<Rebuild>) {
+pub(crate) fn take_turns(tasks: &mut VecDeque<Rebuild>) {
     let mut counts = BTreeMap::<RepoId, usize>::new();
     let mut turns = Vec::with_capacity(tasks.len());
     for (at, task) in tasks.iter().enumerate() {
@@ -113,13 +108,13 @@ pub struct Routes(BTreeMap<Region, Region>);
 
 impl Routes {
     /// The routes of these migrations.
-    pub fn of<'a>(migrations: impl IntoIterator<Item = &'a Migration>) -> Self {
+    pub(crate) fn of<'a>(migrations: impl IntoIterator<Item = &'a Migration>) -> Self {
         Routes(migrations.into_iter().map(|m| (m.from.clone(), m.to.clone())).collect())
     }
 
     /// Adds a hypothetical route.
     #[must_use]
-    pub fn with(mut self, more: Option<&(Region, Region)>) -> Self {
+    pub(crate) fn with(mut self, more: Option<&(Region, Region)>) -> Self {
         self.0.extend(more.cloned());
         self
     }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Redundancy over all packs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Redundancy {
+pub(crate) struct Redundancy {
     /// Fully redundant packs.
     pub at_target: u64,
     /// Good shards beyond k in the weakest pack; negative if it is unreadable. `None` if there are
@@ -26,7 +26,7 @@ pub struct Redundancy {
 
 /// The predicted effect of a topology change.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Preview {
+pub(crate) struct Preview {
     /// Packs scanned.
     pub packs: u64,
     /// Shards that would move.
@@ -51,7 +51,7 @@ pub struct Preview {
 
 /// The nodes after the changes complete. Draining nodes are retired, and the hypothetical `added`
 /// nodes are included.
-pub fn nodes_after(nodes: &[NodeRecord], changes: &[Change], added: &[NodeRecord]) -> Vec<NodeRecord> {
+pub(crate) fn nodes_after(nodes: &[NodeRecord], changes: &[Change], added: &[NodeRecord]) -> Vec<NodeRecord> {
     let state = |node: &NodeRecord| match changes.iter().find(|change| change.node() == node.id) {
         Some(Change::Drain(_) | Change::Remove(_)) => NodeState::Retired,
         Some(Change::Keep(_)) if node.state == NodeState::Draining => NodeState::Up,
@@ -63,7 +63,7 @@ pub fn nodes_after(nodes: &[NodeRecord], changes: &[Change], added: &[NodeRecord
 }
 
 /// A preview scan in progress.
-pub struct PreviewScan {
+pub(crate) struct PreviewScan {
     before: BTreeMap<NodeId, NodeRecord>,
     after: BTreeMap<NodeId, NodeRecord>,
     routes: Routes,
@@ -75,7 +75,7 @@ pub struct PreviewScan {
 
 impl PreviewScan {
     /// Starts a preview of the change from `before` to `after`, with migrations following `routes`.
-    pub fn begin(before: &[NodeRecord], after: &[NodeRecord], routes: Routes) -> Self {
+    pub(crate) fn begin(before: &[NodeRecord], after: &[NodeRecord], routes: Routes) -> Self {
         let by_id = |nodes: &[NodeRecord]| -> BTreeMap<NodeId, NodeRecord> {
             nodes.iter().map(|node| (node.id, node.clone())).collect()
         };
@@ -90,19 +90,19 @@ impl PreviewScan {
 
     /// Sets the repositories' durability policies.
     #[must_use]
-    pub fn with_policies(self, policies: BTreeMap<RepoId, Policy>) -> Self {
+    pub(crate) fn with_policies(self, policies: BTreeMap<RepoId, Policy>) -> Self {
         PreviewScan { policies, ..self }
     }
 
     /// Assumes that packs too wide for the remaining nodes are re-encoded, so they do not count as
     /// stuck.
     #[must_use]
-    pub fn recoding(self) -> Self {
+    pub(crate) fn recoding(self) -> Self {
         PreviewScan { stay: self.after.values().cloned().collect(), ..self }
     }
 
     /// Adds one pack to the preview.
-    pub fn feed(&mut self, pack: &PackRecord) {
+    pub(crate) fn feed(&mut self, pack: &PackRecord) {
         let stripe = &pack.stripe;
         let counts = |nodes: &BTreeMap<NodeId, NodeRecord>, id: NodeId| {
             nodes.get(&id).is_some_and(|node| node.state.counts())
@@ -155,7 +155,7 @@ impl PreviewScan {
     }
 
     /// Finishes the scan and returns the result.
-    pub fn end(self) -> Preview {
+    pub(crate) fn end(self) -> Preview {
         self.preview
     }
 
@@ -261,7 +261,7 @@ impl Redundancy {
 
 /// The effect of a topology change on a policy.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Outlook {
+pub(crate) struct Outlook {
     /// The durability policy.
     pub policy: Policy,
     /// The scheme of new packs before the change.
@@ -272,7 +272,7 @@ pub struct Outlook {
 
 /// A scheme and the annual loss probability of one stripe, if the model supports the scheme.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub struct Coded {
+pub(crate) struct Coded {
     /// k, m and spread.
     pub scheme: Scheme,
     /// Loss probability if only nodes fail.
@@ -282,7 +282,7 @@ pub struct Coded {
 }
 
 /// Compiles a policy for the nodes before and after a change.
-pub fn outlook(policy: &Policy, before: &[NodeRecord], after: &[NodeRecord]) -> Outlook {
+pub(crate) fn outlook(policy: &Policy, before: &[NodeRecord], after: &[NodeRecord]) -> Outlook {
     let coded = |nodes: &[NodeRecord]| compile(policy, nodes).map(coded);
     Outlook { policy: *policy, before: coded(before), after: coded(after) }
 }

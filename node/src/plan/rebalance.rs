@@ -19,7 +19,7 @@ const STOP_PERMILLE: u64 = 20;
 
 /// Two nodes of a region whose utilisation differs enough to rebalance.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Imbalance {
+pub(crate) struct Imbalance {
     /// The fullest node.
     pub from: NodeId,
     /// The emptiest node.
@@ -29,7 +29,7 @@ pub struct Imbalance {
 
 /// A node's disk usage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Fill {
+pub(crate) struct Fill {
     /// Bytes used.
     pub used: u64,
     /// Bytes that its disk allows it to use. This may be less than its configured capacity.
@@ -38,7 +38,7 @@ pub struct Fill {
 
 /// Disk usage of the nodes that report it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Fills(pub BTreeMap<NodeId, Fill>);
+pub(crate) struct Fills(pub BTreeMap<NodeId, Fill>);
 
 impl Fills {
     /// The node's utilisation. `None` if it is unknown or the node has no capacity; such a node is
@@ -50,7 +50,7 @@ impl Fills {
     }
 
     /// The imbalances large enough to rebalance, at most one per region, largest first.
-    pub fn imbalances<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeRecord>) -> Vec<Imbalance> {
+    pub(crate) fn imbalances<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeRecord>) -> Vec<Imbalance> {
         let mut regions = BTreeMap::<&Region, Vec<(u64, NodeId)>>::new();
         for node in nodes.into_iter().filter(|node| node.takes_shards()) {
             if let Some(permille) = self.permille(node) {
@@ -70,7 +70,7 @@ impl Fills {
 
 /// Plans up to `limit` moves that reduce an imbalance, and applies their effect to `fills`.
 /// Degraded stripes are left to repair.
-pub fn plan_rebalance(
+pub(crate) fn plan_rebalance(
     view: &PlanView,
     imbalance: &Imbalance,
     fills: &mut Fills,

@@ -22,7 +22,12 @@ impl Recoder<'_> {
     /// The traffic if so many bytes of each of these packs are written in this scheme.
     ///
     /// A whole pack is read from its k cheapest shards, and a part of one from its data shards.
-    pub fn links(&self, packs: &[(&PackRecord, u64)], scheme: Scheme, candidates: &[Candidate]) -> Links {
+    pub(crate) fn links(
+        &self,
+        packs: &[(&PackRecord, u64)],
+        scheme: Scheme,
+        candidates: &[Candidate],
+    ) -> Links {
         let mut links = Links::new();
         for (pack, len) in packs {
             let old = pack.stripe.scheme;
@@ -45,7 +50,7 @@ impl Recoder<'_> {
     }
 
     /// Ranks the sources by their price, and then by their distance.
-    pub fn read_cost(&self, id: NodeId) -> u64 {
+    pub(crate) fn read_cost(&self, id: NodeId) -> u64 {
         let cost = |region| self.upkeep.read_price(region).saturating_mul(2) | u64::from(region != self.home);
         self.region(id).map_or(u64::MAX, cost)
     }

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The planner's input: some packs and the cluster state that affects them.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct PlanView {
+pub(crate) struct PlanView {
     /// Every node.
     pub nodes: BTreeMap<NodeId, NodeRecord>,
     /// Packs that may need work.
@@ -35,7 +35,7 @@ pub struct PlanView {
 
 /// The repair actions for the packs of a [`PlanView`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct RepairPlan {
+pub(crate) struct RepairPlan {
     /// Most urgent first.
     pub tasks: Vec<Task>,
     /// Packs with fewer than k good shards. Until a holder returns, only reclaiming a condemned
@@ -47,7 +47,7 @@ pub struct RepairPlan {
 }
 
 /// Plans for every pack of the view, and keeps the `limit` most urgent tasks.
-pub fn plan_repair(view: &PlanView, limit: usize) -> RepairPlan {
+pub(crate) fn plan_repair(view: &PlanView, limit: usize) -> RepairPlan {
     let mut plan = RepairPlan::default();
     let mut tasks = Vec::new();
     for pack in &view.packs {
@@ -73,7 +73,7 @@ impl PlanView {
     }
 
     /// Indices and holders of the shards on nodes that are neither lost nor retired.
-    pub fn good_holders(&self, pack: &PackRecord) -> Vec<(u8, NodeId)> {
+    pub(crate) fn good_holders(&self, pack: &PackRecord) -> Vec<(u8, NodeId)> {
         let good = |(index, node): (u8, Option<NodeId>)| {
             Some((index, node.filter(|id| self.region(*id).is_some())?))
         };
@@ -154,7 +154,7 @@ impl PlanView {
 
     /// Computes each shard's target node, with the reason. Good shards stay in place where
     /// possible.
-    pub fn place(&self, pack: &PackRecord, good: &[(u8, NodeId)]) -> (Level, Vec<Choice>) {
+    pub(crate) fn place(&self, pack: &PackRecord, good: &[(u8, NodeId)]) -> (Level, Vec<Choice>) {
         let held = held_of(pack, good);
         let candidates = self.candidates(good);
         let per_node = per_node(&self.policies, pack);

@@ -3,12 +3,14 @@
 
 use crate::catalogue::unmarked_candidate;
 use farshore_core::catalogue::{RepoSettings, SnapshotMarks, SnapshotRecord};
-use farshore_core::id::SnapshotId;
-use farshore_core::retention::{BadPolicy, Candidate};
-use farshore_core::retention_planner::Planner;
+use farshore_core::retention::Candidate;
 
 /// Builds the retention input for one snapshot.
-pub fn candidate(settings: &RepoSettings, snapshot: &SnapshotRecord, marks: &SnapshotMarks) -> Candidate {
+pub(crate) fn candidate(
+    settings: &RepoSettings,
+    snapshot: &SnapshotRecord,
+    marks: &SnapshotMarks,
+) -> Candidate {
     let label = &snapshot.label;
     // Repository locks exclude checkpoints.
     let from_repository = settings.lock.filter(|_| !label.partial).map(|lock| lock.of(snapshot.committed_ms));
@@ -20,21 +22,12 @@ pub fn candidate(settings: &RepoSettings, snapshot: &SnapshotRecord, marks: &Sna
     }
 }
 
-/// Snapshots that the policy drops at catalogue time `now_ms`. Automatic retention never empties a
-/// group, even if a tag-only policy would. An operator must do that by hand.
-pub fn plan_retention(
-    policy: &str,
-    now_ms: u64,
-    candidates: &[Candidate],
-) -> Result<Vec<SnapshotId>, BadPolicy> {
-    Ok(Planner::of_labels(candidates.to_vec(), &[]).plan(&policy.parse()?, now_ms).leaving())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use farshore_core::catalogue::{Lock, LockMode, RepoLock, SnapshotKind, SnapshotLabel};
-    use farshore_core::id::RepoId;
+    use farshore_core::id::{RepoId, SnapshotId};
+    use farshore_core::retention_planner::Planner;
 
     const DAY: u64 = 86_400_000;
 
@@ -56,7 +49,7 @@ mod tests {
 
     fn due(policy: &str, settings: &RepoSettings, rows: &[(SnapshotRecord, SnapshotMarks)]) -> Vec<u8> {
         let all: Vec<Candidate> = rows.iter().map(|(s, marks)| candidate(settings, s, marks)).collect();
-        let mut due = plan_retention(policy, 100 * DAY, &all).unwrap();
+        let mut due = Planner::of_labels(all, &[]).plan(&policy.parse().unwrap(), 100 * DAY).leaving();
         due.sort();
         due.iter().map(|id| id.0[0]).collect()
     }
@@ -86,6 +79,5 @@ mod tests {
         rows.push((old, none));
         let lock = Some(RepoLock { mode: LockMode::Compliance, for_ms: 500 * DAY });
         assert_eq!(due("last=9", &RepoSettings { lock, ..RepoSettings::default() }, &rows), [9]);
-        assert!(plan_retention("last=x", 0, &[]).is_err());
     }
 }

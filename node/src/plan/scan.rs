@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A cursor for one pass over all packs that may need repair.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct RepairScan {
+pub(crate) struct RepairScan {
     stage: Stage,
     from: PackNo,
 }
@@ -30,13 +30,13 @@ enum Stage {
 
 impl RepairScan {
     /// Starts a pass.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::default()
     }
 
     /// Returns the next page of up to `limit` packs, possibly empty, or `None` after the pass. Each
     /// call may use a newer view. A pack that changes meanwhile is seen in the next pass.
-    pub fn step(&mut self, view: &View, limit: usize) -> Result<Option<PlanView>, CatalogueError> {
+    pub(crate) fn step(&mut self, view: &View, limit: usize) -> Result<Option<PlanView>, CatalogueError> {
         let nodes = view.nodes()?;
         let (found, next) = match self.stage {
             Stage::Over => return Ok(None),
@@ -106,13 +106,13 @@ impl RepairScan {
 
 /// Whether the node is lost, retired or draining. Its shards must move although their stripe
 /// records are unchanged.
-pub fn leaves(node: &NodeRecord) -> bool {
+pub(crate) fn leaves(node: &NodeRecord) -> bool {
     !node.state.counts() || node.state == NodeState::Draining
 }
 
 /// Returns the planner's view of a page of a node's packs, starting at `from`, and where the next
 /// page starts.
-pub fn packs_of(
+pub(crate) fn packs_of(
     view: &View,
     node: NodeId,
     from: PackNo,
@@ -136,7 +136,7 @@ pub fn packs_of(
 }
 
 /// The planner's view of one pack, with its condemned copies on all nodes that are not retired.
-pub fn view_of_pack(view: &View, pack: PackRecord) -> Result<PlanView, CatalogueError> {
+pub(crate) fn view_of_pack(view: &View, pack: PackRecord) -> Result<PlanView, CatalogueError> {
     let nodes = view.nodes()?;
     let mut condemned = BTreeSet::new();
     for node in nodes.iter().filter(|node| node.state != NodeState::Retired) {
@@ -151,7 +151,10 @@ pub fn view_of_pack(view: &View, pack: PackRecord) -> Result<PlanView, Catalogue
 }
 
 /// The durability policies of these packs' repositories.
-pub fn policies_of(view: &View, packs: &[PackRecord]) -> Result<BTreeMap<RepoId, Policy>, CatalogueError> {
+pub(crate) fn policies_of(
+    view: &View,
+    packs: &[PackRecord],
+) -> Result<BTreeMap<RepoId, Policy>, CatalogueError> {
     let repos: BTreeSet<RepoId> = packs.iter().map(|pack| pack.repo).collect();
     let mut policies = BTreeMap::new();
     for id in repos {
@@ -161,7 +164,7 @@ pub fn policies_of(view: &View, packs: &[PackRecord]) -> Result<BTreeMap<RepoId,
 }
 
 /// Condemned copies of these packs' shards on nodes that accept shards or are draining.
-pub fn condemned_of(
+pub(crate) fn condemned_of(
     view: &View,
     nodes: &[NodeRecord],
     packs: &[PackRecord],

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Packs, and their bytes before coding.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub struct Count {
+pub(crate) struct Count {
     /// Number of packs.
     pub packs: u64,
     /// Their total size in bytes.
@@ -35,7 +35,7 @@ impl Count {
 
 /// The effect on a set of packs.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct PackFate {
+pub(crate) struct PackFate {
     /// All packs in the set.
     pub all: Count,
     /// Packs with fewer than k shards on the remaining reachable nodes.
@@ -49,7 +49,7 @@ pub struct PackFate {
 impl PackFate {
     /// Counts one pack. `spare` is its reachable shards beyond k; `spare_at_last` assumes that
     /// every unreachable node returns.
-    pub fn note(&mut self, bytes: u64, spare: i64, spare_at_last: i64) {
+    fn note(&mut self, bytes: u64, spare: i64, spare_at_last: i64) {
         self.all.add(bytes);
         self.spare.entry(spare).or_default().add(bytes);
         if spare < 0 {
@@ -69,7 +69,7 @@ impl PackFate {
 
 /// The effect on one repository.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct RepoFate {
+pub(crate) struct RepoFate {
     /// The repository's record.
     pub repo: RepoRecord,
     /// Its packs.
@@ -80,7 +80,7 @@ pub struct RepoFate {
 
 /// The effect on a set of snapshots.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct SnapshotFate {
+pub(crate) struct SnapshotFate {
     /// Number of snapshots in the set.
     pub all: u64,
     /// Snapshots that reference an unreadable pack.
@@ -91,7 +91,7 @@ pub struct SnapshotFate {
 
 /// A snapshot that would be incomplete. Ordered by age.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct LostSnapshot {
+pub(crate) struct LostSnapshot {
     /// Catalogue time of its commit.
     pub committed_ms: u64,
     /// The snapshot's id.
@@ -106,7 +106,7 @@ pub struct LostSnapshot {
 
 /// The repair work once the nodes are declared lost, including repairs already pending.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct RebuildFate {
+pub(crate) struct RebuildFate {
     /// Shards to rebuild.
     pub shards: u64,
     /// Bytes to rebuild.
@@ -127,7 +127,7 @@ pub struct RebuildFate {
 
 /// Whether backups under a policy can continue.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct WriteFate {
+pub(crate) struct WriteFate {
     /// The durability policy.
     pub policy: Policy,
     /// Number of repositories that use it.
@@ -140,7 +140,7 @@ pub struct WriteFate {
 
 /// The predicted effect of losing the nodes.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct WhatIf {
+pub(crate) struct WhatIf {
     /// All packs.
     pub packs: PackFate,
     /// All snapshots.
@@ -158,7 +158,7 @@ pub struct WhatIf {
 }
 
 /// A what-if scan in progress.
-pub struct WhatIfScan {
+pub(crate) struct WhatIfScan {
     /// The nodes in their current state.
     before: BTreeMap<NodeId, NodeRecord>,
     /// The repair planner's view with the `gone` nodes declared lost.
@@ -178,7 +178,7 @@ pub struct WhatIfScan {
 
 impl WhatIfScan {
     /// Starts a scan that assumes the loss of the `gone` nodes.
-    pub fn begin(nodes: &[NodeRecord], gone: &BTreeSet<NodeId>) -> Self {
+    pub(crate) fn begin(nodes: &[NodeRecord], gone: &BTreeSet<NodeId>) -> Self {
         let by_id = |nodes: Vec<NodeRecord>| nodes.into_iter().map(|node| (node.id, node)).collect();
         WhatIfScan {
             before: by_id(nodes.to_vec()),
@@ -197,18 +197,18 @@ impl WhatIfScan {
 
     /// Sets the repositories' durability policies, which guide the predicted repair.
     #[must_use]
-    pub fn with_policies(mut self, policies: BTreeMap<RepoId, Policy>) -> Self {
+    pub(crate) fn with_policies(mut self, policies: BTreeMap<RepoId, Policy>) -> Self {
         self.after.policies = policies;
         self
     }
 
     /// Whether a pack would be unreadable. If so, pass its ordinals to `feed`.
-    pub fn is_unreadable(&self, pack: &PackRecord) -> bool {
+    pub(crate) fn is_unreadable(&self, pack: &PackRecord) -> bool {
         self.spare(pack, NodeState::answers) < 0
     }
 
     /// Adds one pack of the current repository.
-    pub fn feed(&mut self, pack: &PackRecord, ordinals: Option<&Ordinals>) {
+    pub(crate) fn feed(&mut self, pack: &PackRecord, ordinals: Option<&Ordinals>) {
         let spare = self.spare(pack, NodeState::answers);
         let at_last = self.spare(pack, |state| state != NodeState::Retired);
         self.packs.note(pack.len, spare, at_last);
@@ -229,13 +229,18 @@ impl WhatIfScan {
 
     /// Whether the current repository has an unreadable pack. If so, pass live sets to
     /// `feed_snapshot`.
-    pub fn has_holes(&self) -> bool {
+    pub(crate) fn has_holes(&self) -> bool {
         !self.unreadable.is_empty()
     }
 
     /// Adds one snapshot of the current repository, with its live set if it was loaded. Call it
     /// after all packs were added.
-    pub fn feed_snapshot(&mut self, repository: &Name, snapshot: &SnapshotRecord, live: Option<&LiveSet>) {
+    pub(crate) fn feed_snapshot(
+        &mut self,
+        repository: &Name,
+        snapshot: &SnapshotRecord,
+        live: Option<&LiveSet>,
+    ) {
         if snapshot.label.partial {
             return;
         }
@@ -259,7 +264,7 @@ impl WhatIfScan {
     }
 
     /// Finishes the current repository.
-    pub fn end_repo(&mut self, repo: RepoRecord) {
+    pub(crate) fn end_repo(&mut self, repo: RepoRecord) {
         *self.policies.entry(repo.policy).or_default() += 1;
         let packs = std::mem::take(&mut self.packs);
         let snapshots = std::mem::take(&mut self.snapshots);
@@ -273,7 +278,7 @@ impl WhatIfScan {
     }
 
     /// Finishes the scan. `free` is the free disk space of the nodes that report it.
-    pub fn end(mut self, free: &BTreeMap<NodeId, u64>) -> WhatIf {
+    pub(crate) fn end(mut self, free: &BTreeMap<NodeId, u64>) -> WhatIf {
         for (id, (_, room)) in &mut self.sum.rebuild.nodes {
             let capacity = self.after.nodes.get(id).map_or(0, |node| node.capacity);
             let offered = capacity.saturating_sub(self.stored.get(id).copied().unwrap_or(0));

@@ -21,7 +21,7 @@ pub(super) struct Load {
 
 impl Load {
     /// The load of a command, or `None` if it is light.
-    pub fn of(command: &Command, catalogue: &Catalogue) -> Option<Self> {
+    pub(crate) fn of(command: &Command, catalogue: &Catalogue) -> Option<Self> {
         let chunks = match command {
             Command::CommitPacks { packs, .. } => packs.iter().map(|pack| pack.chunks.len()).sum(),
             Command::CompactPacks { pack, .. } => pack.chunks.len(),
@@ -48,7 +48,7 @@ pub(super) struct Admission {
 }
 
 impl Admission {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Admission {
             light: Semaphore::new(PROPOSALS_IN_FLIGHT_MAX),
             heavy: FairSemaphore::new(PROPOSALS_IN_FLIGHT_MAX),
@@ -57,7 +57,7 @@ impl Admission {
     }
 
     /// Waits until this node may have another proposal in flight.
-    pub async fn slot(&self, load: Option<Load>) -> SemaphorePermit<'_> {
+    pub(crate) async fn slot(&self, load: Option<Load>) -> SemaphorePermit<'_> {
         match load {
             Some(load) => self.heavy.acquire(load.repo, 1).await,
             None => self.light.acquire().await.expect("the semaphore is never closed"),
@@ -66,7 +66,7 @@ impl Admission {
 
     /// Waits until the leader may append a heavy command. The permit is held until it is applied. A
     /// command of more than [`COMMIT_CHUNKS`] runs alone.
-    pub async fn turn(&self, load: Load) -> SemaphorePermit<'_> {
+    pub(crate) async fn turn(&self, load: Load) -> SemaphorePermit<'_> {
         self.chunks.acquire(load.repo, load.chunks.min(COMMIT_CHUNKS)).await
     }
 }

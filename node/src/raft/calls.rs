@@ -71,7 +71,7 @@ impl Consensus {
 
     /// Commits a command on behalf of `actor`. A lost answer causes a retry, so commands must be
     /// idempotent.
-    pub async fn propose_as(&self, actor: Actor, command: Command) -> Result<Reply, ConsensusError> {
+    pub(crate) async fn propose_as(&self, actor: Actor, command: Command) -> Result<Reply, ConsensusError> {
         let asked = Asked { actor, command };
         let body = seal_asked(&asked);
         check_size(body.len())?;
@@ -93,7 +93,7 @@ impl Consensus {
 
     /// Raft's ReadIndex: returns an index that covers everything acknowledged before this call,
     /// once the local replica has applied it.
-    pub async fn read_index(&self) -> Result<u64, ConsensusError> {
+    pub(crate) async fn read_index(&self) -> Result<u64, ConsensusError> {
         let deadline = self.deadline();
         let index = self.retry_until(deadline, || async {
             match self.leader() {
@@ -110,7 +110,7 @@ impl Consensus {
 
     /// Like [`Consensus::read_index`], but makes one attempt and fails unless this node is the
     /// leader.
-    pub async fn read_index_leading(&self) -> Result<u64, ConsensusError> {
+    pub(crate) async fn read_index_leading(&self) -> Result<u64, ConsensusError> {
         let deadline = self.deadline();
         let index = self.confirm_locally(deadline).await.map_err(Attempt::into_error)?;
         self.applied_at_least(index, deadline).await?;
@@ -119,7 +119,7 @@ impl Consensus {
     }
 
     /// Waits until this replica has applied `index`.
-    pub async fn applied_at_least(&self, index: u64, deadline: Instant) -> Result<(), ConsensusError> {
+    pub(crate) async fn applied_at_least(&self, index: u64, deadline: Instant) -> Result<(), ConsensusError> {
         let mut metrics = self.inner.replica.metrics();
         let reached = metrics
             .wait_for(|m| m.last_applied.is_some_and(|id| id.index >= index) || m.running_state.is_err());
@@ -137,7 +137,7 @@ impl Consensus {
 
     /// Makes one attempt to commit an encoded command that `from` has forwarded. Fails unless this
     /// node is the leader.
-    pub async fn propose_for(&self, from: NodeId, body: &[u8]) -> Result<Reply, ConsensusError> {
+    pub(crate) async fn propose_for(&self, from: NodeId, body: &[u8]) -> Result<Reply, ConsensusError> {
         check_size(body.len())?;
         let asked = open_asked(body).map_err(|e| ConsensusError::Invalid(e.to_string()))?;
         if !may_forward(from, &asked) {
@@ -149,7 +149,7 @@ impl Consensus {
 
     /// Makes one attempt to commit a command in the current term, for decisions that only the
     /// leader may take. Fails if this node was deposed meanwhile, even if it was re-elected.
-    pub async fn propose_leading(&self, command: Command) -> Result<Reply, ConsensusError> {
+    pub(crate) async fn propose_leading(&self, command: Command) -> Result<Reply, ConsensusError> {
         self.propose_in_this_term(Asked { actor: Actor::Node(self.inner.own), command }).await
     }
 
@@ -188,7 +188,7 @@ impl Consensus {
     }
 
     /// Makes one attempt to confirm that this node is the leader. Returns the read index.
-    pub async fn confirm_once(&self) -> Result<u64, ConsensusError> {
+    pub(crate) async fn confirm_once(&self) -> Result<u64, ConsensusError> {
         self.confirm_locally(self.deadline()).await.map_err(Attempt::into_error)
     }
 

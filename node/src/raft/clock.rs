@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 /// How long a reported clock counts. Heartbeats come every second, and the wrong clock of a node
 /// that has since gone down must not help form a majority.
-pub const CLOCK_KEPT: Duration = Duration::from_secs(10);
+const CLOCK_KEPT: Duration = Duration::from_secs(10);
 /// A wall clock that departs this far from the monotonic clock was set, or its machine was suspended.
 const JUMP_MS: u64 = 10_000;
 
@@ -71,10 +71,10 @@ impl Known {
 
 /// The voters' clocks, as the leader knows them.
 #[derive(Default)]
-pub struct TimeKeeper(Mutex<Known>);
+pub(crate) struct TimeKeeper(Mutex<Known>);
 
 /// The inputs for a timestamp.
-pub struct StampInputs<'a> {
+pub(crate) struct StampInputs<'a> {
     /// This node and its wall clock, in Unix milliseconds.
     pub own: (NodeId, u64),
     /// Replicas that vote.
@@ -87,7 +87,7 @@ pub struct StampInputs<'a> {
 
 impl TimeKeeper {
     /// Records a node's wall clock.
-    pub fn record(&self, node: NodeId, clock_ms: u64, now: Instant) {
+    pub(crate) fn record(&self, node: NodeId, clock_ms: u64, now: Instant) {
         let mut known = self.0.lock().expect("lock poisoned");
         if known.clocks.len() < NODES_MAX || known.clocks.contains_key(&node) {
             known.clocks.insert(node, Reading { ms: clock_ms, at: now });
@@ -96,7 +96,7 @@ impl TimeKeeper {
 
     /// How far a node's wall clock is ahead of catalogue time, in milliseconds, going by its last
     /// report. Negative if it is behind.
-    pub fn offset_ms(&self, node: NodeId, reached_ms: u64, now: Instant) -> Option<i64> {
+    pub(crate) fn offset_ms(&self, node: NodeId, reached_ms: u64, now: Instant) -> Option<i64> {
         let known = self.0.lock().expect("lock poisoned");
         let clock = known.clocks.get(&node)?.by(now);
         Some(i64::try_from(clock).ok()?.saturating_sub_unsigned(reached_ms))
@@ -104,7 +104,7 @@ impl TimeKeeper {
 
     /// Catalogue time, extrapolated with the monotonic clock. After a recovery on a machine whose
     /// clock was far ahead, catalogue time itself stands still until the other clocks catch up.
-    pub fn extrapolate(&self, reached_ms: u64, now: Instant) -> u64 {
+    pub(crate) fn extrapolate(&self, reached_ms: u64, now: Instant) -> u64 {
         let mut known = self.0.lock().expect("lock poisoned");
         known.anchor(Reading { ms: reached_ms, at: now }).by(now)
     }
@@ -124,7 +124,7 @@ impl TimeKeeper {
 
     /// The timestamp for a command. The catalogue keeps the later of this and its own time. `None`
     /// if no command was ever stamped and too few clocks are known.
-    pub fn stamp(&self, inputs: &StampInputs) -> Option<u64> {
+    pub(crate) fn stamp(&self, inputs: &StampInputs) -> Option<u64> {
         let mut known = self.0.lock().expect("lock poisoned");
         let anchor = known.anchor(Reading { ms: inputs.reached_ms, at: inputs.now });
         if mutant(Mutant::OwnClock) {

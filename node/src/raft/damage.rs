@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 /// The latest era in the high-water mark, which may outlive the log. 0 if there is no readable
 /// mark.
-pub async fn era_of_mark(disk: Arc<dyn Disk>) -> u32 {
+pub(crate) async fn era_of_mark(disk: Arc<dyn Disk>) -> u32 {
     match Mark::open(disk).await {
         Ok(Some(mark)) => {
             let promise = mark.promise();
@@ -20,7 +20,7 @@ pub async fn era_of_mark(disk: Arc<dyn Disk>) -> u32 {
 }
 
 /// Whether this directory has ever held a replica, even one that is now lost.
-pub async fn has_mark(disk: &dyn Disk) -> io::Result<bool> {
+pub(crate) async fn has_mark(disk: &dyn Disk) -> io::Result<bool> {
     Ok(disk.len(MARK_FILE).await?.is_some())
 }
 
@@ -44,13 +44,13 @@ pub(crate) async fn note_unusable(disk: &dyn Disk) -> io::Result<()> {
 }
 
 /// Whether [`note_damage`] has marked the replica as corrupt.
-pub async fn is_damaged(disk: &dyn Disk) -> io::Result<bool> {
+pub(crate) async fn is_damaged(disk: &dyn Disk) -> io::Result<bool> {
     Ok(disk.len(DAMAGED_FILE).await?.is_some())
 }
 
 /// Resets the high-water mark and clears the corruption marker of a lost or discarded replica. This
 /// is safe only if its era has ended or it was removed from the voters.
-pub async fn reset_mark(disk: Arc<dyn Disk>) -> io::Result<()> {
+pub(crate) async fn reset_mark(disk: Arc<dyn Disk>) -> io::Result<()> {
     disk.remove(MARK_FILE).await?;
     disk.sync_dir(dir_of(MARK_FILE)).await?;
     Mark::create(disk.clone()).await?;

@@ -19,43 +19,43 @@ pub fn era_of(term: u64) -> u32 {
 }
 
 /// The first term of an era.
-pub fn first_term(era: u32) -> u64 {
+pub(crate) fn first_term(era: u32) -> u64 {
     u64::from(era) << 32 | 1
 }
 
 /// The era after `highest_seen`. It is at least the current Unix time in seconds, so that two
 /// independent recoveries choose different eras.
-pub fn next_era(highest_seen: u32, now_ms: u64) -> u32 {
+pub(crate) fn next_era(highest_seen: u32, now_ms: u64) -> u32 {
     let seconds = u32::try_from(now_ms / 1_000).unwrap_or(u32::MAX);
     seconds.max(highest_seen.saturating_add(1))
 }
 
 /// Whether the recovery that began this era is less than `span_ms` ago. Era 0 began without a
 /// recovery.
-pub fn is_recent(era: u32, now_ms: u64, span_ms: u64) -> bool {
+pub(crate) fn is_recent(era: u32, now_ms: u64, span_ms: u64) -> bool {
     era > 0 && now_ms < (u64::from(era) * 1_000).saturating_add(span_ms)
 }
 
 /// Signals that a recovery has superseded this replica's era. Clones share the state.
 #[derive(Clone, Default)]
-pub struct Superseded(Arc<watch::Sender<Option<u32>>>);
+pub(crate) struct Superseded(Arc<watch::Sender<Option<u32>>>);
 
 impl Superseded {
     /// Records that this replica, in era `own`, has seen era `other`.
-    pub fn observe(&self, own: u32, other: u32) {
+    pub(crate) fn observe(&self, own: u32, other: u32) {
         if other > own {
             self.0.send_if_modified(|known| known.replace(other) != Some(other));
         }
     }
     /// Like [`Self::observe`], for the error returned by a call.
-    pub fn observe_status(&self, own: u32, status: &Status) {
+    pub(crate) fn observe_status(&self, own: u32, status: &Status) {
         if let ApiError::LeftBehind(era) = ApiError::from_status(status.clone()) {
             self.observe(own, era);
         }
     }
     /// Waits until this replica's era is superseded, and returns a message for the operator.
     /// Cancel-safe.
-    pub async fn wait(&self) -> String {
+    pub(crate) async fn wait(&self) -> String {
         let mut seen = self.0.subscribe();
         let era = seen.wait_for(Option::is_some).await.ok().and_then(|era| *era);
         let Some(era) = era else { return std::future::pending().await };
@@ -69,7 +69,7 @@ impl Superseded {
 
 /// Checks that a replica in era `own` may accept a message from era `theirs`. `None` always passes:
 /// it stands for a replica without a log, or a release that predates eras.
-pub fn check(own: Option<u32>, theirs: Option<u32>, superseded: &Superseded) -> Result<(), ApiError> {
+pub(crate) fn check(own: Option<u32>, theirs: Option<u32>, superseded: &Superseded) -> Result<(), ApiError> {
     let (Some(own), Some(theirs)) = (own, theirs) else { return Ok(()) };
     superseded.observe(own, theirs);
     match own.cmp(&theirs) {

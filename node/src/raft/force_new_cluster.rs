@@ -58,7 +58,7 @@ pub struct ReplicaSummary {
 }
 
 /// Summarises a stopped replica, after the same checks as at startup. Changes nothing.
-pub async fn inspect(
+pub(crate) async fn inspect(
     kv: Arc<dyn Kv>,
     disk: Arc<dyn Disk>,
     catalogue: &Catalogue,
@@ -135,7 +135,7 @@ impl NewEra {
 }
 
 /// Marks a recovery as begun, and applies the log entries that the catalogue lacks.
-pub async fn apply_remaining_log(
+pub(crate) async fn apply_remaining_log(
     kv: Arc<dyn Kv>,
     disk: Arc<dyn Disk>,
     catalogue: &Catalogue,
@@ -153,7 +153,7 @@ pub async fn apply_remaining_log(
 
 /// Durably makes the replica the only voter of a new era, and returns the last log index. After a
 /// crash the replica refuses to start ([`may_start`]) until the call is repeated.
-pub async fn begin_era(
+pub(crate) async fn begin_era(
     kv: Arc<dyn Kv>,
     disk: Arc<dyn Disk>,
     catalogue: &Catalogue,
@@ -184,7 +184,7 @@ pub async fn begin_era_after_rebuild(
 
 /// The kind of an interrupted recovery.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Unfinished {
+pub(crate) enum Unfinished {
     /// A quorum recovery. The replica is still usable as its starting point.
     Quorum,
     /// A rebuild from exports. It has to start over.
@@ -211,7 +211,7 @@ async fn end(disk: &dyn Disk) -> Result<(), RaftStoreError> {
 
 /// The recovery that was interrupted here, if any. A torn marker file counts as a quorum recovery,
 /// since it is written before anything else changes.
-pub async fn unfinished(disk: &dyn Disk) -> io::Result<Option<Unfinished>> {
+pub(crate) async fn unfinished(disk: &dyn Disk) -> io::Result<Option<Unfinished>> {
     if disk.len(UNFINISHED_FILE).await?.is_none() {
         return Ok(None);
     }
@@ -222,7 +222,7 @@ pub async fn unfinished(disk: &dyn Disk) -> io::Result<Option<Unfinished>> {
 
 /// Whether this replica may start, that is, no recovery was interrupted. A catalogue without a log
 /// is an interrupted rebuild.
-pub async fn may_start(
+pub(crate) async fn may_start(
     kv: Arc<dyn Kv>,
     disk: &dyn Disk,
     catalogue: &Catalogue,

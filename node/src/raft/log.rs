@@ -83,7 +83,7 @@ pub enum RaftStoreError {
 
 impl RaftStoreError {
     /// Whether the log or the mark is corrupt. Such a replica can only be discarded.
-    pub fn is_damage(&self) -> bool {
+    pub(crate) fn is_damage(&self) -> bool {
         match self {
             RaftStoreError::Store(error) => error.is_damage(),
             RaftStoreError::LogLost { .. } | RaftStoreError::Hole(_) | RaftStoreError::MarkLost => true,
@@ -189,7 +189,7 @@ impl LogStore {
     ///
     /// openraft would otherwise resume leadership and serve reads before it knows its commit index
     /// again. After a new election it knows the index as soon as its first entry is committed.
-    pub fn restarting_as_candidate(self, own: NodeId) -> Self {
+    pub(crate) fn restarting_as_candidate(self, own: NodeId) -> Self {
         LogStore { own: Some(own), ..self }
     }
 
@@ -214,12 +214,12 @@ impl LogStore {
     }
 
     /// The last vote in the high-water mark.
-    pub fn vote(&self) -> Option<Vote> {
+    pub(crate) fn vote(&self) -> Option<Vote> {
         self.mark.promise().vote
     }
 
     /// Whether this replica has never stored a vote or a log entry.
-    pub fn is_pristine(&self) -> bool {
+    pub(crate) fn is_pristine(&self) -> bool {
         self.reader.bounds().last.is_none() && self.mark.promise() == Promise::default()
     }
 
@@ -372,17 +372,17 @@ impl LogReader {
     }
 
     /// The first corrupt record that was read, if any.
-    pub fn damage(&self) -> Option<String> {
+    pub(crate) fn damage(&self) -> Option<String> {
         self.records.damage()
     }
 
     /// Term of the last vote that was stored; 0 if there was none.
-    pub fn voted(&self) -> u64 {
+    pub(crate) fn voted(&self) -> u64 {
         self.voted.load(Ordering::Relaxed)
     }
 
     /// Whether more than `bytes` were appended since this last returned true.
-    pub fn has_grown(&self, bytes: u64) -> bool {
+    pub(crate) fn has_grown(&self, bytes: u64) -> bool {
         let has_grown = self.grown.load(Ordering::Relaxed) > bytes;
         if has_grown {
             self.grown.store(0, Ordering::Relaxed);
@@ -401,13 +401,13 @@ impl LogReader {
     }
 
     /// Index of the first entry that was not purged.
-    pub fn first(&self) -> u64 {
+    pub(crate) fn first(&self) -> u64 {
         self.bounds().first
     }
 
     /// About 1 MiB of entries starting at `from`, skipping purged ones. Empty at the end of the
     /// log.
-    pub fn page(&self, from: u64) -> Result<Vec<Entry>, RaftStoreError> {
+    pub(crate) fn page(&self, from: u64) -> Result<Vec<Entry>, RaftStoreError> {
         self.read_some(from, u64::MAX, READ_BYTES_MAX)
     }
 

@@ -66,7 +66,7 @@ impl Machine {
     }
     /// Delays log compaction until the receivers of these snapshots have caught up.
     #[must_use]
-    pub fn with_transfers(self, transfers: Transfers) -> Self {
+    pub(crate) fn with_transfers(self, transfers: Transfers) -> Self {
         Machine { transfers, ..self }
     }
     /// Delays log compaction so that recent entries stay.
@@ -75,12 +75,12 @@ impl Machine {
     }
     /// Keeps `identity` up to date. It sees a node change before the command's reply is sent.
     #[must_use]
-    pub fn with_peer_identity(self, identity: PeerIdentity) -> Self {
+    pub(crate) fn with_peer_identity(self, identity: PeerIdentity) -> Self {
         Machine { identity: Some(identity), ..self }
     }
 
     /// Applies log entries to the catalogue of a stopped replica, exactly as a running one would.
-    pub fn replay(catalogue: &Catalogue, entries: &[Entry]) -> Result<(), String> {
+    pub(crate) fn replay(catalogue: &Catalogue, entries: &[Entry]) -> Result<(), String> {
         let machine = Machine::of(catalogue.clone());
         machine.apply_all(entries).map(drop).map_err(|(at, why)| format!("log entry {}: {why}", at.index))
     }

@@ -16,7 +16,7 @@ use std::io;
 use std::sync::Arc;
 
 /// Path of the mark, relative to the data directory.
-pub const MARK_FILE: &str = "raft/mark";
+pub(crate) const MARK_FILE: &str = "raft/mark";
 /// Length of a slot.
 const SLOT_BYTES: usize = 64;
 /// Distance between the slots, so that they never share a device sector.
@@ -62,7 +62,7 @@ pub struct Mark {
 
 impl Mark {
     /// Reads the mark; `None` if there is no file.
-    pub async fn open(disk: Arc<dyn Disk>) -> Result<Option<Self>, MarkError> {
+    pub(crate) async fn open(disk: Arc<dyn Disk>) -> Result<Option<Self>, MarkError> {
         if disk.len(MARK_FILE).await?.is_none() {
             return Ok(None);
         }
@@ -86,7 +86,7 @@ impl Mark {
     }
 
     /// Creates the file for a replica that has acknowledged nothing yet.
-    pub async fn create(disk: Arc<dyn Disk>) -> io::Result<Self> {
+    pub(crate) async fn create(disk: Arc<dyn Disk>) -> io::Result<Self> {
         let mut mark = Mark { disk, sequence: 0, promise: Promise::default() };
         // Write both slots, so that the file has its full length and later corruption is
         // recognised.
@@ -97,18 +97,18 @@ impl Mark {
     }
 
     /// The last acknowledged entry and vote.
-    pub fn promise(&self) -> Promise {
+    pub(crate) fn promise(&self) -> Promise {
         self.promise
     }
 
     /// Durably records the last acknowledged entry. Call it after an entry is durable and before it
     /// is acknowledged. For a truncation, call it with the lower entry first.
-    pub async fn set_log(&mut self, log: Option<LogId>) -> io::Result<()> {
+    pub(crate) async fn set_log(&mut self, log: Option<LogId>) -> io::Result<()> {
         self.write(Promise { log, ..self.promise }).await
     }
 
     /// Durably records the last vote.
-    pub async fn set_vote(&mut self, vote: Vote) -> io::Result<()> {
+    pub(crate) async fn set_vote(&mut self, vote: Vote) -> io::Result<()> {
         self.write(Promise { vote: Some(vote), ..self.promise }).await
     }
 

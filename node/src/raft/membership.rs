@@ -31,7 +31,7 @@ pub enum MembershipError {
 
 /// One step towards the membership that the catalogue's nodes call for.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Step {
+pub(crate) enum Step {
     /// Adds these nodes as learners, or updates their addresses.
     SetNodes(BTreeMap<NodeId, String>),
     /// Removes these learners.
@@ -42,7 +42,7 @@ pub enum Step {
 
 /// The current Raft membership, as input to [`plan`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Members {
+pub(crate) struct Members {
     /// Every replica, with its address in the log.
     pub nodes: BTreeMap<NodeId, String>,
     /// The replicas that vote.
@@ -54,12 +54,7 @@ pub struct Members {
     pub fresh: BTreeSet<NodeId>,
 }
 
-/// The next step from `members` towards the membership that `nodes` call for, if any. Pure.
-pub fn plan(members: &Members, nodes: &[NodeRecord]) -> Option<Step> {
-    plan_for(&[], members, nodes)
-}
-
-/// Like [`plan`], for a cluster whose repositories have these policies.
+/// The next step from `members` towards the membership that `nodes` and the policies call for, if any. Pure.
 fn plan_for(policies: &[Policy], members: &Members, nodes: &[NodeRecord]) -> Option<Step> {
     // Finish a joint configuration first. The leader that began it may have crashed.
     if let Some(voters) = &members.joining {
@@ -102,7 +97,7 @@ impl Consensus {
     }
 
     /// Makes these nodes the initial voters. Returns false if the replica is already initialised.
-    pub async fn bootstrap(&self, voters: &[(NodeId, String)]) -> Result<bool, MembershipError> {
+    pub(crate) async fn bootstrap(&self, voters: &[(NodeId, String)]) -> Result<bool, MembershipError> {
         let replica = &self.inner.replica;
         if self.is_initialized().await? {
             return Ok(false);
@@ -118,13 +113,14 @@ impl Consensus {
     }
 
     /// Adds a node as a learner, or updates its address. Leader only.
-    pub async fn admit(&self, node: NodeId, addr: &str) -> Result<(), MembershipError> {
+    #[cfg(test)]
+    pub(crate) async fn admit(&self, node: NodeId, addr: &str) -> Result<(), MembershipError> {
         self.enact(Step::SetNodes(BTreeMap::from([(node, addr.to_string())]))).await
     }
 
     /// Takes the next step towards the membership that `nodes` call for. Returns true if it took
     /// one, so the caller should call again. Leader only.
-    pub async fn reconcile(&self, nodes: &[NodeRecord]) -> Result<bool, MembershipError> {
+    pub(crate) async fn reconcile(&self, nodes: &[NodeRecord]) -> Result<bool, MembershipError> {
         if !self.is_leader() {
             return Err(MembershipError::Later("this node is not the leader".into()));
         }
@@ -163,7 +159,7 @@ impl Consensus {
 
     /// Removes a node from the membership, so that its votes and acknowledgements no longer count.
     /// Only then may it safely return with an empty replica. Leader only.
-    pub async fn expel(&self, node: NodeId) -> Result<(), MembershipError> {
+    pub(crate) async fn expel(&self, node: NodeId) -> Result<(), MembershipError> {
         if !self.is_leader() {
             return Err(MembershipError::Later("this node is not the leader".into()));
         }
@@ -298,7 +294,7 @@ mod tests {
         members.nodes.insert(NodeId(2), "old:1".into());
         let nodes = [node(1, "a/a", Up), node(2, "a/b", Up), node(3, "a/c", Up), node(4, "a/c", Lost)];
         let set = BTreeMap::from([(NodeId(2), "n2:1".into()), (NodeId(3), "n3:1".into())]);
-        assert_eq!(plan(&members, &nodes), Some(Step::SetNodes(set)));
+        assert_eq!(plan_for(&[], &members, &nodes), Some(Step::SetNodes(set)));
     }
 
     #[test]
@@ -306,9 +302,9 @@ mod tests {
         let nodes = [node(1, "a/a", Up), node(2, "a/b", Lost), node(3, "a/c", Up), node(4, "a/b", Up)];
         let fresh = members(&[1, 2, 3, 4], &[1, 2, 3], &[1, 3, 4]);
         let voters = BTreeSet::from([1, 3, 4].map(NodeId));
-        assert_eq!(plan(&fresh, &nodes), Some(Step::SetVoters(voters)));
+        assert_eq!(plan_for(&[], &fresh, &nodes), Some(Step::SetVoters(voters)));
         let behind = members(&[1, 2, 3, 4], &[1, 2, 3], &[1, 3]);
-        assert_eq!(plan(&behind, &nodes), None);
+        assert_eq!(plan_for(&[], &behind, &nodes), None);
     }
 
     /// If the leader crashes in a joint configuration, the next one must finish the change.
@@ -319,7 +315,7 @@ mod tests {
         let last = BTreeSet::from([1, 3, 4].map(NodeId));
         let joint = members(&[1, 2, 3, 4], &[1, 2, 3, 4], &[1, 3, 4]);
         let joint = Members { joining: Some(last.clone()), ..joint };
-        assert_eq!(plan(&joint, &nodes), Some(Step::SetVoters(last)));
+        assert_eq!(plan_for(&[], &joint, &nodes), Some(Step::SetVoters(last)));
     }
 
     #[test]
@@ -347,15 +343,21 @@ mod tests {
             node(5, "a/d", Up),
         ];
         let voting = members(&[1, 2, 3, 4, 5], &[1, 2, 3], &[2, 3, 4, 5]);
-        assert_eq!(plan(&voting, &nodes), Some(Step::SetVoters(BTreeSet::from([2, 3, 4].map(NodeId)))));
+        assert_eq!(
+            plan_for(&[], &voting, &nodes),
+            Some(Step::SetVoters(BTreeSet::from([2, 3, 4].map(NodeId))))
+        );
     }
 
     #[test]
     fn a_retired_node_gives_up_its_vote_and_then_its_replica() {
         let nodes = [node(1, "a/a", Up), node(2, "a/b", Retired), node(3, "a/c", Up), node(4, "a/c", Up)];
         let voting = members(&[1, 2, 3, 4], &[1, 2, 3], &[1, 3, 4]);
-        assert_eq!(plan(&voting, &nodes), Some(Step::SetVoters(BTreeSet::from([1, 3, 4].map(NodeId)))));
+        assert_eq!(
+            plan_for(&[], &voting, &nodes),
+            Some(Step::SetVoters(BTreeSet::from([1, 3, 4].map(NodeId))))
+        );
         let gone = members(&[1, 2, 3, 4], &[1, 3, 4], &[1, 3, 4]);
-        assert_eq!(plan(&gone, &nodes), Some(Step::RemoveLearners(BTreeSet::from([NodeId(2)]))));
+        assert_eq!(plan_for(&[], &gone, &nodes), Some(Step::RemoveLearners(BTreeSet::from([NodeId(2)]))));
     }
 }

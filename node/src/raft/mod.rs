@@ -143,7 +143,7 @@ impl RaftTuning {
 }
 
 /// Maximum number of entries in one append. The log reader limits their total size.
-pub const APPEND_ENTRIES_MAX: u64 = 256;
+pub(crate) const APPEND_ENTRIES_MAX: u64 = 256;
 
 /// The current leader, as this node sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -217,7 +217,8 @@ struct Inner {
 impl Consensus {
     /// Opens the log and starts the replica. Fails if the log has lost an acknowledged entry or
     /// vote.
-    pub async fn start(
+    #[cfg(test)]
+    pub(crate) async fn start(
         host: &Host,
         own: NodeId,
         catalogue: Catalogue,
@@ -334,7 +335,7 @@ impl Consensus {
 
     /// Receives a snapshot from the leader named in `vote` and installs it atomically. Returns this
     /// replica's vote; a higher one tells the sender that it was deposed.
-    pub async fn receive_snapshot(
+    pub(crate) async fn receive_snapshot(
         &self,
         vote: Vote,
         meta: SnapshotMeta,
@@ -369,7 +370,7 @@ impl Consensus {
     /// Time since the last contact with a node, or `None` if there was none. Up to three election
     /// timeouts count as zero, because voters without a leader are in contact only during
     /// elections.
-    pub fn time_since_contact(&self, node: NodeId) -> Option<Duration> {
+    pub(crate) fn time_since_contact(&self, node: NodeId) -> Option<Duration> {
         if let Some(owner) = self.inner.replica_owner.as_ref()
             && node != self.inner.own
         {
@@ -388,24 +389,20 @@ impl Consensus {
         self.inner.leadership.borrow().own
     }
     /// Subscribes to leadership changes.
-    pub fn leadership(&self) -> watch::Receiver<Leadership> {
+    pub(crate) fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.clone()
     }
     /// The identity that this node sends with calls to other replicas, and checks theirs against.
-    pub fn peer_identity(&self) -> &PeerIdentity {
+    pub(crate) fn peer_identity(&self) -> &PeerIdentity {
         &self.inner.identity
     }
-    /// This node's id.
-    pub fn own(&self) -> NodeId {
-        self.inner.own
-    }
     /// Records contact with another node.
-    pub fn note_contact(&self, node: NodeId) {
+    pub(crate) fn note_contact(&self, node: NodeId) {
         self.inner.last_contact.note(node);
     }
     /// Records a call that `node` made to this leader. Returns whether the node keeps calling
     /// although calls to it fail.
-    pub fn note_incoming_call(&self, node: NodeId) -> bool {
+    pub(crate) fn note_incoming_call(&self, node: NodeId) -> bool {
         self.inner.reachability.note_incoming_call(node)
     }
     /// Whether `node` has called this leader within `span`.
@@ -417,7 +414,7 @@ impl Consensus {
     /// It counts as unreachable when most voters have answered it for `long` but have not called
     /// it; `calls` says which ones have. It then stops sending appends for a while, so that they
     /// elect another leader.
-    pub async fn yield_if_unreachable(&self, long: Duration, calls: impl Fn(NodeId) -> bool) -> bool {
+    pub(crate) async fn yield_if_unreachable(&self, long: Duration, calls: impl Fn(NodeId) -> bool) -> bool {
         let reachability = &self.inner.reachability;
         let mut quiet = self.status().voters;
         // More than this many voters can elect a leader without this node.
@@ -440,14 +437,14 @@ impl Consensus {
         reachability.is_muted()
     }
     /// Records another node's wall clock, in Unix milliseconds. 0 means unknown.
-    pub fn note_clock(&self, node: NodeId, clock_ms: u64) {
+    pub(crate) fn note_clock(&self, node: NodeId, clock_ms: u64) {
         if clock_ms > 0 {
             self.inner.time.record(node, clock_ms, Instant::now());
         }
     }
     /// How far a node's wall clock is ahead of `time` ([`Consensus::time_ms`]), in milliseconds.
     /// `None` if the node has not reported its clock.
-    pub fn clock_offset_ms(&self, node: NodeId, time: u64) -> Option<i64> {
+    pub(crate) fn clock_offset_ms(&self, node: NodeId, time: u64) -> Option<i64> {
         if node == self.inner.own {
             return Some(i64::try_from(self.inner.host.clock.now_ms()).ok()?.saturating_sub_unsigned(time));
         }
@@ -455,7 +452,7 @@ impl Consensus {
     }
     /// The catalogue time that a command would get now, in Unix milliseconds. `None` while too few
     /// clocks are known.
-    pub fn time_ms(&self) -> Option<u64> {
+    pub(crate) fn time_ms(&self) -> Option<u64> {
         self.clock_ms().map(|stamp| stamp.max(self.inner.catalogue.time_ms()))
     }
     /// The voters' time, with which entries are stamped. It may be behind catalogue time.
@@ -473,11 +470,11 @@ impl Consensus {
         ask(&self.inner.time, &StampInputs { own, voters: &voters, reached_ms, now: Instant::now() })
     }
     /// Whether a snapshot is being received. Until it is installed, the local catalogue is stale.
-    pub fn is_receiving_snapshot(&self) -> bool {
+    pub(crate) fn is_receiving_snapshot(&self) -> bool {
         self.inner.replica_owner.as_ref().unwrap_or(self).inner.receiving.available_permits() == 0
     }
     /// The era of this replica's log, or `None` if it has neither a vote nor an entry.
-    pub fn era(&self) -> Option<u32> {
+    pub(crate) fn era(&self) -> Option<u32> {
         let metrics = self.inner.replica.metrics();
         let metrics = metrics.borrow();
         let term = metrics.vote.leader_id.term.max(self.inner.log.voted());
@@ -497,24 +494,24 @@ impl Consensus {
             && recorded().is_none_or(|at_ms| now_ms < at_ms.saturating_add(span_ms))
     }
     /// Rejects a message from another era. A message from a later era also stops this replica.
-    pub fn check_era(&self, theirs: Option<u32>) -> Result<(), ApiError> {
+    pub(crate) fn check_era(&self, theirs: Option<u32>) -> Result<(), ApiError> {
         era::check(self.era(), theirs, &self.inner.superseded)
     }
     /// Stops this replica if the answer to one of its calls names a later era.
-    pub fn note_era_error(&self, answer: &ApiError) {
+    pub(crate) fn note_era_error(&self, answer: &ApiError) {
         if let (ApiError::LeftBehind(theirs), Some(own)) = (answer, self.era()) {
             self.inner.superseded.observe(own, *theirs);
         }
     }
     /// One page of log entries starting at `from`, or `None` if that entry was purged.
-    pub fn entries(&self, from: u64) -> Result<Option<Vec<Entry>>, RaftStoreError> {
+    pub(crate) fn entries(&self, from: u64) -> Result<Option<Vec<Entry>>, RaftStoreError> {
         let entries = self.inner.log.page(from)?;
         let reaches = entries.first().is_none_or(|first| first.log_id.index == from);
         Ok((reaches && self.inner.log.first() <= from).then_some(entries))
     }
     /// Triggers log compaction if the log has grown by more than `bytes`. openraft itself counts
     /// entries and ignores their size. The last [`RaftTuning::keep_logs`] entries stay.
-    pub async fn compact_log_beyond(&self, bytes: u64) {
+    pub(crate) async fn compact_log_beyond(&self, bytes: u64) {
         if !self.is_guest() && self.inner.log.has_grown(bytes) {
             // This fails only if the replica has stopped, which `stopped` reports.
             let _ = self.inner.replica.trigger().snapshot().await;
@@ -569,7 +566,7 @@ impl Consensus {
     /// store, a later era, or [`Consensus::shutdown`].
     ///
     /// The catalogue is watched separately, because snapshot rows are staged outside openraft.
-    pub async fn stopped(&self) -> String {
+    pub(crate) async fn stopped(&self) -> String {
         let mut metrics = self.inner.replica.metrics();
         tokio::select! {
             biased;
@@ -585,7 +582,7 @@ impl Consensus {
     }
 
     /// The first corruption found in this replica's catalogue or log, if any.
-    pub fn damage(&self) -> Option<String> {
+    pub(crate) fn damage(&self) -> Option<String> {
         self.inner.catalogue.damage().or_else(|| self.inner.log.damage())
     }
 
@@ -595,7 +592,7 @@ impl Consensus {
     }
 
     /// Stops the replica. Everything it has acknowledged is already durable.
-    pub async fn shutdown(&self) {
+    pub(crate) async fn shutdown(&self) {
         if self.is_guest() {
             return;
         }

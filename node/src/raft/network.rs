@@ -43,7 +43,7 @@ type SnapshotError = StreamingError<Types, Fatal<u64>>;
 
 /// openraft's network factory. openraft asks for one [`Link`] per node and task.
 #[derive(Clone)]
-pub struct Network {
+pub(crate) struct Network {
     pub(super) transfers: Transfers,
     pub(super) peers: Arc<Peers>,
     pub(super) identity: PeerIdentity,
@@ -79,7 +79,7 @@ impl RaftNetworkFactory<Types> for Network {
 }
 
 /// The Raft client for one node.
-pub struct Link {
+pub(crate) struct Link {
     target: NodeId,
     transfers: Transfers,
     peers: Arc<Peers>,

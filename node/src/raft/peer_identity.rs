@@ -35,12 +35,12 @@ const WIPED: &str = "the cluster knows this node with another data directory. Ch
                      (docs/cluster/outages.md)";
 
 /// The message with which a retired node stops.
-pub const RETIRED: &str =
+pub(crate) const RETIRED: &str =
     "the cluster has retired this node; keep its data directory until `farshore check` passes";
 
 /// The kind of a call, which decides how the bootstrap id is checked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Purpose {
+pub(crate) enum Purpose {
     /// From a leader or candidate. A node without a bootstrap id adopts that of its first such
     /// caller.
     Lead,
@@ -51,7 +51,7 @@ pub enum Purpose {
 /// This node's incarnation and bootstrap id, the incarnations of its peers, and whether it was
 /// fenced off. Clones share the state.
 #[derive(Clone)]
-pub struct PeerIdentity(Arc<Inner>);
+pub(crate) struct PeerIdentity(Arc<Inner>);
 
 struct Inner {
     claim: Mutex<Claim>,
@@ -97,7 +97,7 @@ pub struct IdentityHeader {
 
 /// The bootstrap id for these initial voters. It is deterministic, so bootstrapping with the same
 /// list is idempotent.
-pub fn bootstrap_id_of(cluster: ClusterId, initial_voters: &BTreeSet<NodeId>) -> u64 {
+pub(crate) fn bootstrap_id_of(cluster: ClusterId, initial_voters: &BTreeSet<NodeId>) -> u64 {
     let ids: Vec<[u8; 8]> = initial_voters.iter().map(|id| id.0.to_be_bytes()).collect();
     // Set the low bit, because 0 means "none".
     u64::from_be_bytes(sum_parts(&[b"farshore formation", cluster.as_bytes(), ids.concat().as_slice()])) | 1
@@ -105,7 +105,7 @@ pub fn bootstrap_id_of(cluster: ClusterId, initial_voters: &BTreeSet<NodeId>) ->
 
 impl PeerIdentity {
     /// Creates the identity of the node that owns this data directory.
-    pub fn new(claim: Claim, disk: Arc<dyn Disk>) -> Self {
+    pub(crate) fn new(claim: Claim, disk: Arc<dyn Disk>) -> Self {
         PeerIdentity(Arc::new(Inner {
             claim: Mutex::new(claim),
             disk,
@@ -116,19 +116,19 @@ impl PeerIdentity {
     }
 
     /// The incarnation of this node's data directory.
-    pub fn incarnation(&self) -> u64 {
+    pub(crate) fn incarnation(&self) -> u64 {
         self.claim().incarnation
     }
     /// This node's bootstrap id, or 0 if it has none yet.
-    pub fn bootstrap_id(&self) -> u64 {
+    pub(crate) fn bootstrap_id(&self) -> u64 {
         self.claim().formation
     }
     /// The incarnation that the catalogue records for `node`.
-    pub fn known(&self, node: NodeId) -> Option<u64> {
+    pub(crate) fn known(&self, node: NodeId) -> Option<u64> {
         self.known_nodes().incarnations.get(&node).copied()
     }
     /// Reloads the incarnations and the retired nodes from the catalogue.
-    pub fn learn(&self, view: &View) -> Result<(), CatalogueError> {
+    pub(crate) fn learn(&self, view: &View) -> Result<(), CatalogueError> {
         let nodes = view.nodes()?.into_iter();
         let retired = nodes.filter(|node| node.state == NodeState::Retired).map(|node| node.id);
         self.note(view.incarnations()?, retired.collect());
@@ -143,19 +143,19 @@ impl PeerIdentity {
     }
     /// Stops this node if the catalogue says that it is retired. This is separate from applying the
     /// command, so that the command's reply can still be sent.
-    pub fn leave_if_retired(&self) {
+    pub(crate) fn leave_if_retired(&self) {
         let own = self.claim().owner.node;
         if self.has_retired(own) {
             self.retire();
         }
     }
     /// Whether the catalogue says that `node` is retired.
-    pub fn has_retired(&self, node: NodeId) -> bool {
+    pub(crate) fn has_retired(&self, node: NodeId) -> bool {
         self.known_nodes().retired.contains(&node)
     }
 
     /// Durably adopts a bootstrap id. Fails if this node already has a different one.
-    pub async fn join(&self, formation: u64) -> Result<(), ApiError> {
+    pub(crate) async fn join(&self, formation: u64) -> Result<(), ApiError> {
         let _one = self.0.joining.lock().await;
         let claim = *self.claim();
         if claim.formation == formation {
@@ -172,11 +172,11 @@ impl PeerIdentity {
     }
 
     /// Fences this node off: it rejects all further calls from replicas.
-    pub fn fence(&self, why: String) {
+    pub(crate) fn fence(&self, why: String) {
         self.leave(Exclusion::Fenced(why));
     }
     /// Records that the cluster has retired this node.
-    pub fn retire(&self) {
+    pub(crate) fn retire(&self) {
         self.leave(Exclusion::Retired);
     }
     fn leave(&self, why: Exclusion) {
@@ -193,24 +193,24 @@ impl PeerIdentity {
         });
     }
     /// Fences this node off if the leader records a different incarnation for it. 0 means unknown.
-    pub fn check_own_incarnation(&self, incarnation: u64) {
+    pub(crate) fn check_own_incarnation(&self, incarnation: u64) {
         if incarnation != 0 && incarnation != self.incarnation() {
             self.fence(WIPED.into());
         }
     }
     /// Waits until this node is fenced off or retired, and returns the reason. Cancel-safe.
-    pub async fn excluded(&self) -> String {
+    pub(crate) async fn excluded(&self) -> String {
         let mut excluded = self.0.excluded.subscribe();
         let why = excluded.wait_for(Option::is_some).await.map(|why| why.clone());
         why.ok().flatten().map(|why| why.message().to_owned()).unwrap_or_default()
     }
     /// Whether this node has stopped because it was retired.
-    pub fn is_retired(&self) -> bool {
+    pub(crate) fn is_retired(&self) -> bool {
         matches!(*self.0.excluded.borrow(), Some(Exclusion::Retired))
     }
 
     /// Builds a request to `to` that carries the identity header.
-    pub fn stamp<T>(&self, to: NodeId, message: T) -> Request<T> {
+    pub(crate) fn stamp<T>(&self, to: NodeId, message: T) -> Request<T> {
         let claim = *self.claim();
         let sent = IdentityHeader {
             formation: claim.formation,
@@ -224,7 +224,7 @@ impl PeerIdentity {
 
     /// Rejects a caller that is retired, has lost its data directory, or belongs to another
     /// bootstrap.
-    pub async fn check(
+    pub(crate) async fn check(
         &self,
         from: NodeId,
         metadata: &MetadataMap,

@@ -12,19 +12,19 @@ use tonic::{Code, Status};
 /// The time of the last contact with each node, in either direction. A "no quorum" error uses it to
 /// name the unreachable voters.
 #[derive(Clone, Default)]
-pub struct LastContact(Arc<Mutex<BTreeMap<NodeId, Instant>>>);
+pub(crate) struct LastContact(Arc<Mutex<BTreeMap<NodeId, Instant>>>);
 
 impl LastContact {
     /// Records contact with a node.
-    pub fn note(&self, node: NodeId) {
+    pub(crate) fn note(&self, node: NodeId) {
         self.0.lock().expect("lock poisoned").insert(node, Instant::now());
     }
     /// Time since the last contact with the node, if there was any.
-    pub fn time_since_contact(&self, node: NodeId) -> Option<Duration> {
+    pub(crate) fn time_since_contact(&self, node: NodeId) -> Option<Duration> {
         self.0.lock().expect("lock poisoned").get(&node).map(Instant::elapsed)
     }
     /// Whether there was contact with the node within `span`.
-    pub fn within(&self, node: NodeId, span: Duration) -> bool {
+    pub(crate) fn within(&self, node: NodeId, span: Duration) -> bool {
         self.time_since_contact(node).is_some_and(|silence| silence <= span)
     }
 }
@@ -32,7 +32,7 @@ impl LastContact {
 /// Detects nodes that can be reached in one direction only, for example behind a firewall or a
 /// stale DNS name. Clones share the state.
 #[derive(Clone, Default)]
-pub struct Reachability(Arc<Mutex<State>>);
+pub(crate) struct Reachability(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
@@ -79,7 +79,7 @@ impl Reachability {
     }
     /// Records a call from `node`. Returns whether the node keeps calling although calls to it
     /// fail.
-    pub fn note_incoming_call(&self, node: NodeId) -> bool {
+    pub(crate) fn note_incoming_call(&self, node: NodeId) -> bool {
         let mut state = self.state();
         let calls = state.calls.entry(node).or_default();
         calls.incoming = CallSeries::extend(calls.incoming, ONE_WAY_SPAN);
@@ -97,7 +97,7 @@ impl Reachability {
         is_one_way
     }
     /// Whether `node` has called within `span`.
-    pub fn has_called(&self, node: NodeId, span: Duration) -> bool {
+    pub(crate) fn has_called(&self, node: NodeId, span: Duration) -> bool {
         let incoming = self.state().calls.get(&node).and_then(|calls| calls.incoming);
         incoming.is_some_and(|series| series.1.elapsed() < span)
     }
@@ -118,25 +118,25 @@ impl Reachability {
         }
     }
     /// Whether `node` has been answering for at least `long`, most recently within `lately`.
-    pub fn answers(&self, node: NodeId, long: Duration, lately: Duration) -> bool {
+    pub(crate) fn answers(&self, node: NodeId, long: Duration, lately: Duration) -> bool {
         let answered = self.state().calls.get(&node).and_then(|calls| calls.answered);
         answered.is_some_and(|series| series.lasts(long, lately))
     }
     /// Stops this leader's appends for `span`. The backoff before the next mute period doubles each
     /// time: the lack of calls may have another cause, and the cluster must not keep losing its
     /// leader.
-    pub fn mute(&self, span: Duration) {
+    pub(crate) fn mute(&self, span: Duration) {
         let mut state = self.state();
         let longest = Duration::from_millis(STEP_DOWN_BACKOFF_MAX_MS);
         let backoff = state.muted.map_or(span, |(_, backoff)| (2 * backoff).min(longest));
         state.muted = Some((Instant::now() + span, backoff));
     }
     /// Whether this leader's appends are suspended.
-    pub fn is_muted(&self) -> bool {
+    pub(crate) fn is_muted(&self) -> bool {
         self.state().muted.is_some_and(|(until, _)| Instant::now() < until)
     }
     /// Whether the backoff after the last mute period has elapsed.
-    pub fn may_mute(&self) -> bool {
+    pub(crate) fn may_mute(&self) -> bool {
         self.state().muted.is_none_or(|(until, backoff)| until.elapsed() >= backoff)
     }
 }

@@ -47,32 +47,32 @@ struct State {
 
 impl Retention {
     /// Starts to delay compactions of the log whose bytes `written` counts.
-    pub fn start(&self, written: &Arc<AtomicU64>) {
+    pub(crate) fn start(&self, written: &Arc<AtomicU64>) {
         self.0.written.get_or_init(|| Arc::downgrade(written));
     }
 
     /// The byte budget for a catalogue with these rows; 0 if it is small.
-    pub fn budget(&self, counts: &Counts) -> u64 {
+    pub(crate) fn budget(&self, counts: &Counts) -> u64 {
         budget_for(counts).max(self.0.budget_min.load(Ordering::Relaxed))
     }
 
     #[cfg(test)]
-    pub fn raise_budget(&self, bytes: u64) {
+    pub(crate) fn raise_budget(&self, bytes: u64) {
         self.0.budget_min.store(bytes, Ordering::Relaxed);
     }
 
-    pub fn release(&self, index: u64) {
+    pub(crate) fn release(&self, index: u64) {
         self.0.released.get_or_init(|| index);
     }
 
     /// The last entry to purge when the replica has stopped.
-    pub fn purge_at_stop(&self) -> Option<u64> {
+    pub(crate) fn purge_at_stop(&self) -> Option<u64> {
         let bytes = self.0.written.get()?.upgrade()?.load(Ordering::Relaxed);
         if bytes > STOPPED_LOG_BYTES_MAX { self.0.released.get().copied() } else { None }
     }
 
     /// The delay of a compaction that begins now, if it has one.
-    pub fn hold(&self, counts: &Counts) -> Option<Hold> {
+    pub(crate) fn hold(&self, counts: &Counts) -> Option<Hold> {
         let written = self.0.written.get()?.clone();
         let bytes = written.upgrade()?.load(Ordering::Relaxed);
         let budget = self.budget(counts);
@@ -94,7 +94,7 @@ pub(super) struct Hold {
 
 impl Hold {
     /// Waits until the time is up, the budget is used or the log is closed.
-    pub async fn wait(&self) {
+    pub(crate) async fn wait(&self) {
         let has_budget = |written: Arc<AtomicU64>| written.load(Ordering::Relaxed) < self.until_bytes;
         while Instant::now() < self.until && self.written.upgrade().is_some_and(has_budget) {
             tokio::time::sleep(Duration::from_millis(RAFT_CATCH_UP_POLL_MS)).await;

@@ -25,31 +25,31 @@ pub(crate) enum Role {
 pub(crate) struct Roster(watch::Sender<BTreeMap<NodeId, Role>>);
 
 impl Roster {
-    pub fn of(nodes: impl Iterator<Item = NodeId>) -> Self {
+    pub(crate) fn of(nodes: impl Iterator<Item = NodeId>) -> Self {
         Roster(watch::Sender::new(nodes.map(|node| (node, Role::Starting)).collect()))
     }
 
-    pub fn role(&self, node: NodeId) -> Option<Role> {
+    pub(crate) fn role(&self, node: NodeId) -> Option<Role> {
         self.0.borrow().get(&node).copied()
     }
 
-    pub fn has(&self, role: Role) -> bool {
+    pub(crate) fn has(&self, role: Role) -> bool {
         self.0.borrow().values().any(|now| *now == role)
     }
 
     /// Wakes the subscribers, even if the role stays the same.
-    pub fn set(&self, node: NodeId, role: Role) {
+    pub(crate) fn set(&self, node: NodeId, role: Role) {
         self.0.send_modify(|all| _ = all.entry(node).and_modify(|now| *now = role));
     }
 
-    pub fn subscribe(&self) -> watch::Receiver<BTreeMap<NodeId, Role>> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<BTreeMap<NodeId, Role>> {
         self.0.subscribe()
     }
 
     /// Whether a node must keep its replica or get one, according to `catalogue`.
     ///
     /// A leader on another machine would know nothing of guests, so then all nodes need one.
-    pub fn needs_replica(&self, node: NodeId, catalogue: &Catalogue) -> Result<bool, CatalogueError> {
+    pub(crate) fn needs_replica(&self, node: NodeId, catalogue: &Catalogue) -> Result<bool, CatalogueError> {
         let view = catalogue.view()?;
         let nodes = self.as_candidates(&view)?;
         let all = BTreeSet::from_iter(nodes.iter().map(|node| node.id));

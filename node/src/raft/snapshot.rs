@@ -76,12 +76,12 @@ fn describe(applied: Option<LogId>, membership: StoredMembership) -> SnapshotMet
 
 impl Frozen {
     /// Freezes the catalogue as it is now.
-    pub fn of(catalogue: &Catalogue) -> Result<Self, CatalogueError> {
+    pub(crate) fn of(catalogue: &Catalogue) -> Result<Self, CatalogueError> {
         Ok(Frozen { writer: ImageWriter::begin(catalogue)? })
     }
 
     /// The snapshot's metadata.
-    pub fn meta(&self) -> Result<SnapshotMeta, CatalogueError> {
+    pub(crate) fn meta(&self) -> Result<SnapshotMeta, CatalogueError> {
         let applied: Option<LogId> = open_note(self.writer.note(NoteKey::Applied)?)?;
         Ok(describe(applied, open_note(self.writer.note(NoteKey::Membership)?)?))
     }
@@ -92,7 +92,7 @@ impl Frozen {
     }
 
     /// Copies the snapshot into the staging area of a catalogue in this process.
-    pub fn stage(mut self, catalogue: &Catalogue) -> Result<Received, CatalogueError> {
+    pub(crate) fn stage(mut self, catalogue: &Catalogue) -> Result<Received, CatalogueError> {
         let mut reader = ImageReader::begin(catalogue)?;
         while let Some(page) = self.writer.next_page()? {
             reader.add_page(&page)?;
@@ -102,7 +102,7 @@ impl Frozen {
 
     /// Streams the snapshot, reading each page on demand. On a read error, the error goes to
     /// `failed` and the stream ends early, which the receiver rejects.
-    pub fn parts(
+    pub(crate) fn parts(
         self,
         open: Bytes,
         era: u32,
@@ -161,7 +161,7 @@ impl Received {
         Ok(Received { reader, rows, hash })
     }
     /// The metadata of the staged snapshot.
-    pub fn meta(&self) -> Result<SnapshotMeta, CatalogueError> {
+    pub(crate) fn meta(&self) -> Result<SnapshotMeta, CatalogueError> {
         let applied: Option<LogId> = open_note(self.reader.note(NoteKey::Applied)?)?;
         Ok(describe(applied, open_note(self.reader.note(NoteKey::Membership)?)?))
     }
@@ -171,7 +171,7 @@ impl Received {
             && own.writer.view()?.has_activity_beyond(&self.reader.view()?)?)
     }
     /// Makes the staged rows the live catalogue, in one atomic batch.
-    pub fn install(self) -> Result<(), CatalogueError> {
+    pub(crate) fn install(self) -> Result<(), CatalogueError> {
         self.reader.finish(self.rows, self.hash)
     }
 }
@@ -182,7 +182,7 @@ impl Received {
 /// A receiver needs the log entries that follow its snapshot. Without the delay, a slow replica
 /// would be sent one snapshot after another.
 #[derive(Clone, Default)]
-pub struct Transfers(Arc<Receivers>);
+pub(crate) struct Transfers(Arc<Receivers>);
 
 /// Says whether a replica has caught up with the log.
 type CaughtUp = dyn Fn(NodeId) -> bool + Send + Sync;
@@ -195,23 +195,23 @@ struct Receivers {
 }
 
 /// Counts one transfer as running until it is dropped.
-pub struct TransferGuard(Transfers, NodeId);
+pub(crate) struct TransferGuard(Transfers, NodeId);
 
 impl Transfers {
     /// Sets the function that says whether a replica has caught up.
-    pub fn set_caught_up_check(&self, caught_up: impl Fn(NodeId) -> bool + Send + Sync + 'static) {
+    pub(crate) fn set_caught_up_check(&self, caught_up: impl Fn(NodeId) -> bool + Send + Sync + 'static) {
         // Set once, at startup.
         let _ = self.0.caught_up.set(Box::new(caught_up));
     }
     /// Registers a transfer to a replica.
-    pub fn begin(&self, to: NodeId) -> TransferGuard {
+    pub(crate) fn begin(&self, to: NodeId) -> TransferGuard {
         *self.receivers().entry(to).or_default() += 1;
         TransferGuard(self.clone(), to)
     }
     /// Waits until every receiver has caught up, but at most [`RAFT_CATCH_UP_MS`] after the last
     /// transfer ended. Transfers count for at most [`RAFT_SNAPSHOT_TRANSFER_MS`], so that the log
     /// cannot fill the disk.
-    pub async fn wait_for_receivers(&self) {
+    pub(crate) async fn wait_for_receivers(&self) {
         let begun = Instant::now();
         let mut progress = begun;
         while self.has_lagging_receiver() {
@@ -247,7 +247,7 @@ impl Drop for TransferGuard {
 
 /// When a stream last made progress.
 #[derive(Clone)]
-pub struct StreamProgress(Arc<(Mutex<Instant>, Notify)>);
+pub(crate) struct StreamProgress(Arc<(Mutex<Instant>, Notify)>);
 
 impl Default for StreamProgress {
     fn default() -> Self {
@@ -257,16 +257,16 @@ impl Default for StreamProgress {
 
 impl StreamProgress {
     /// Records progress.
-    pub fn note(&self) {
+    fn note(&self) {
         *self.0.0.lock().expect("lock poisoned") = Instant::now();
         self.0.1.notify_one();
     }
     /// Waits for the first progress.
-    pub async fn begun(&self) {
+    pub(crate) async fn begun(&self) {
         self.0.1.notified().await;
     }
     /// Waits until there was no progress for `span`. Cancel-safe.
-    pub async fn stalled(&self, span: Duration) {
+    pub(crate) async fn stalled(&self, span: Duration) {
         loop {
             let deadline = *self.0.0.lock().expect("lock poisoned") + span;
             if deadline <= Instant::now() {
@@ -292,18 +292,18 @@ fn page_from_wire(page: SnapshotPage) -> Result<ImagePage, ApiError> {
 }
 
 /// An incoming snapshot stream. Each message has its own timeout.
-pub struct SnapshotStream {
+pub(crate) struct SnapshotStream {
     stream: Streaming<SnapshotPart>,
 }
 
 impl SnapshotStream {
     /// Wraps the request stream of one call.
-    pub fn new(stream: Streaming<SnapshotPart>) -> Self {
+    pub(crate) fn new(stream: Streaming<SnapshotPart>) -> Self {
         SnapshotStream { stream }
     }
 
     /// Reads the first message: the era, the leader's vote and the snapshot's metadata.
-    pub async fn open(&mut self) -> Result<(Option<u32>, Vote, SnapshotMeta), ApiError> {
+    pub(crate) async fn open(&mut self) -> Result<(Option<u32>, Vote, SnapshotMeta), ApiError> {
         let (era, part) = self.message().await?;
         match part {
             Part::Open(open) => {
@@ -329,7 +329,7 @@ impl SnapshotStream {
     }
 
     /// Stages and verifies all pages. The live catalogue does not change.
-    pub async fn stage(mut self, catalogue: &Catalogue) -> Result<Received, ApiError> {
+    pub(crate) async fn stage(mut self, catalogue: &Catalogue) -> Result<Received, ApiError> {
         // Deleting the previous generation may outlast the sender's timeout. Its next call resumes
         // the work.
         while catalogue.drop_old_generation(RAFT_SNAPSHOT_BATCH_ROWS).map_err(staging_error)? > 0 {
@@ -353,7 +353,7 @@ impl SnapshotStream {
 
 /// Maps a staging error to an API error: an invalid snapshot is the sender's fault, a store failure
 /// is ours.
-pub fn staging_error(error: CatalogueError) -> ApiError {
+pub(crate) fn staging_error(error: CatalogueError) -> ApiError {
     match error {
         CatalogueError::Staging => ApiError::TooBusy(error.to_string()),
         CatalogueError::Kv(_) => ApiError::Internal(error.to_string()),

@@ -41,11 +41,11 @@ pub type StoredMembership = openraft::StoredMembership<u64, openraft::BasicNode>
 /// The metadata of a Raft snapshot.
 pub type SnapshotMeta = openraft::SnapshotMeta<u64, openraft::BasicNode>;
 /// A Raft snapshot with its metadata.
-pub type Snapshot = openraft::Snapshot<Types>;
+pub(crate) type Snapshot = openraft::Snapshot<Types>;
 /// A storage failure. It stops the replica.
-pub type StorageError = openraft::StorageError<u64>;
+pub(crate) type StorageError = openraft::StorageError<u64>;
 /// openraft's report of its own state.
-pub type Metrics = openraft::RaftMetrics<u64, openraft::BasicNode>;
+pub(crate) type Metrics = openraft::RaftMetrics<u64, openraft::BasicNode>;
 
 /// Version byte of a log entry in an incremental export.
 const ENTRY_VERSION: u8 = 1;
@@ -56,7 +56,7 @@ pub fn seal_entry(entry: &Entry) -> Bytes {
 }
 
 /// Decodes the output of [`seal_entry`].
-pub fn open_entry(bytes: &[u8]) -> Result<Entry, PayloadError> {
+pub(crate) fn open_entry(bytes: &[u8]) -> Result<Entry, PayloadError> {
     open_message(ENTRY_VERSION, bytes)
 }
 
@@ -72,7 +72,7 @@ const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 
 impl ScopedRuntime {
     /// Seeds the random state for tasks outside any scope. Called once when a replica starts.
-    pub fn seed(entropy: &dyn Entropy) {
+    pub(crate) fn seed(entropy: &dyn Entropy) {
         UNSCOPED.fetch_xor(u64::from_le_bytes(farshore_core::host::random(entropy)), Ordering::Relaxed);
     }
 }

@@ -97,16 +97,7 @@ fn goals_met(policies: &[Policy], set: &[&Candidate]) -> [usize; 4] {
 
 /// The voters after one step towards [`choose_voters`], or `None` if no step is needed. A step
 /// adds, removes or replaces one voter. Only a removal reduces the number of live voters.
-pub fn next_voters(
-    nodes: &[NodeRecord],
-    voters: &BTreeSet<NodeId>,
-    fresh: &BTreeSet<NodeId>,
-) -> Option<BTreeSet<NodeId>> {
-    next_voters_for(&[], nodes, voters, fresh)
-}
-
-/// Like [`next_voters`], for a cluster whose repositories have these policies.
-pub fn next_voters_for(
+pub(crate) fn next_voters_for(
     policies: &[Policy],
     nodes: &[NodeRecord],
     voters: &BTreeSet<NodeId>,
@@ -135,7 +126,7 @@ pub fn next_voters_for(
 }
 
 /// Whether the cluster would have enough voters without `leaving`. `voters` are the current voters.
-pub fn can_spare(nodes: &[NodeRecord], voters: &BTreeSet<NodeId>, leaving: NodeId) -> bool {
+pub(crate) fn can_spare(nodes: &[NodeRecord], voters: &BTreeSet<NodeId>, leaving: NodeId) -> bool {
     if !voters.contains(&leaving) {
         return true;
     }

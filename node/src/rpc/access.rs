@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 /// Implements the Access service.
-pub struct AccessService {
+pub(crate) struct AccessService {
     ctx: Arc<NodeContext>,
     gate: Gate,
 }

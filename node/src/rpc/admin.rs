@@ -38,7 +38,7 @@ use std::time::Duration;
 use tonic::{Request, Response, Status};
 
 /// Implements the Admin service.
-pub struct AdminService {
+pub(crate) struct AdminService {
     ctx: Arc<NodeContext>,
     gate: Gate,
     sources: StatusSources,

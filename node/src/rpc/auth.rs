@@ -129,7 +129,7 @@ pub const RULES: &[(&str, Who)] = &[
 ];
 
 /// Authorises calls against [`RULES`] and the catalogue's grants.
-pub struct Gate {
+pub(crate) struct Gate {
     consensus: Option<Consensus>,
     /// The administrators in this node's configuration.
     admins: Vec<Name>,
@@ -149,13 +149,13 @@ impl Gate {
 
     /// Creates the gate of a node without a catalogue, which knows no grants. The configured
     /// `admins` may do everything. If there are none, every client may.
-    pub fn without_catalogue(admins: &[Name]) -> Self {
+    pub(crate) fn without_catalogue(admins: &[Name]) -> Self {
         let admins = admins.to_vec();
         Gate { consensus: None, admins, denials: Arc::default(), confirming: Mutex::default() }
     }
 
     /// Authorises a request for the scope `reach`, and returns the caller.
-    pub async fn allow<T>(&self, request: &Request<T>, reach: Reach) -> Result<Caller, ApiError> {
+    pub(crate) async fn allow<T>(&self, request: &Request<T>, reach: Reach) -> Result<Caller, ApiError> {
         let caller = caller(request)?;
         if let (Caller::Client(client), Some(consensus)) = (&caller, &self.consensus) {
             consensus.note_client_call();
@@ -181,7 +181,7 @@ impl Gate {
     }
 
     /// Denies a client that lacks a right. Nodes are authorised by the table alone.
-    pub async fn check(&self, caller: &Caller, right: Right, reach: Reach) -> Result<(), ApiError> {
+    pub(crate) async fn check(&self, caller: &Caller, right: Right, reach: Reach) -> Result<(), ApiError> {
         let Caller::Client(client) = caller else { return Ok(()) };
         let client: Name = client.parse()?;
         if self.lacks(&client, right, reach)?.is_none() {

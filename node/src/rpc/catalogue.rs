@@ -31,7 +31,7 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 /// Implements the Catalogue service.
-pub struct CatalogueService {
+pub(crate) struct CatalogueService {
     ctx: Arc<NodeContext>,
     gate: Gate,
     leases: Leases,

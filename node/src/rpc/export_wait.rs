@@ -33,7 +33,7 @@ pub(super) enum Change {
 }
 
 impl Change {
-    pub fn of(command: &Command) -> Change {
+    pub(crate) fn of(command: &Command) -> Change {
         match command {
             Command::CommitSnapshot { .. }
             | Command::CommitRevision { revision: Revision::Dated { .. }, .. } => Change::Snapshot,

@@ -29,7 +29,7 @@ pub fn unready(leader: Option<NodeId>, own: Option<NodeState>) -> Vec<&'static s
 }
 
 /// Reports the readiness of the whole node, under each of its service names.
-pub struct HealthService(Arc<NodeContext>);
+pub(crate) struct HealthService(Arc<NodeContext>);
 
 impl HealthService {
     pub(crate) fn new(ctx: Arc<NodeContext>) -> Self {

@@ -13,7 +13,7 @@ use farshore_proto::wire;
 use std::collections::BTreeMap;
 
 /// Records a report. If another agent is running the job, the reply says so; that is no error.
-pub async fn report(
+pub(crate) async fn report(
     ctx: &NodeContext,
     gate: &Gate,
     caller: Caller,
@@ -38,7 +38,7 @@ pub async fn report(
 
 /// Lists all jobs, or those of one repository. In the repositories of `readable`, a last good backup needs no
 /// other chunks.
-pub fn list(
+pub(crate) fn list(
     ctx: &NodeContext,
     view: &View,
     repo: Option<RepoId>,
@@ -69,14 +69,14 @@ pub fn list(
 const LATE_NAMED: usize = 50;
 
 /// The overdue jobs, most overdue first.
-pub fn late(known: &[wire::KnownJob]) -> Vec<wire::LateJob> {
+pub(crate) fn late(known: &[wire::KnownJob]) -> Vec<wire::LateJob> {
     let mut late: Vec<&wire::KnownJob> = known.iter().filter(|known| known.late_ms > 0).collect();
     late.sort_by_key(|known| std::cmp::Reverse(known.late_ms));
     late.into_iter().take(LATE_NAMED).map(summarize).collect()
 }
 
 /// The jobs whose last run failed.
-pub fn failed(known: &[wire::KnownJob]) -> Vec<wire::LateJob> {
+pub(crate) fn failed(known: &[wire::KnownJob]) -> Vec<wire::LateJob> {
     known.iter().map(summarize).filter(|job| job.failed_code > 0).take(LATE_NAMED).collect()
 }
 
@@ -91,7 +91,7 @@ fn summarize(known: &wire::KnownJob) -> wire::LateJob {
 }
 
 /// When the last drill passed; 0 if none did.
-pub fn drilled_ms(known: &[wire::KnownJob]) -> u64 {
+pub(crate) fn drilled_ms(known: &[wire::KnownJob]) -> u64 {
     let drills = known.iter().filter_map(|known| known.job.as_ref()?.drill);
     drills.filter(|drill| drill.passed).map(|drill| drill.at_ms).max().unwrap_or(0)
 }

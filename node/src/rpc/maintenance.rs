@@ -14,13 +14,13 @@ use farshore_proto::tls::Caller;
 use farshore_proto::wire;
 
 /// Returns the current maintenance settings.
-pub async fn get_settings(ctx: &NodeContext) -> Result<wire::Upkeep, ApiError> {
+pub(crate) async fn get_settings(ctx: &NodeContext) -> Result<wire::Upkeep, ApiError> {
     ctx.consensus.read_index().await?;
     Ok(ctx.view().map_err(internal)?.upkeep().map_err(internal)?.into())
 }
 
 /// Replaces all maintenance settings.
-pub async fn set_settings(
+pub(crate) async fn set_settings(
     ctx: &NodeContext,
     gate: &Gate,
     caller: Caller,
@@ -32,7 +32,7 @@ pub async fn set_settings(
 }
 
 /// Lists the verification records, and the subjects that still have stripes to verify.
-pub async fn list_verifications(ctx: &NodeContext) -> Result<wire::ListVerificationsReply, ApiError> {
+pub(crate) async fn list_verifications(ctx: &NodeContext) -> Result<wire::ListVerificationsReply, ApiError> {
     ctx.consensus.read_index().await?;
     let view = ctx.view().map_err(internal)?;
     let mut records = Vec::new();
@@ -75,7 +75,7 @@ fn record(view: &View, number: u64, row: &Verification) -> Result<wire::Verifica
 }
 
 /// Checks the stripes of a verification record. With `read`, every holder re-reads its shard.
-pub async fn check_verification(
+pub(crate) async fn check_verification(
     ctx: &NodeContext,
     request: wire::CheckVerificationRequest,
     sender: ProgressSender<wire::CheckVerificationProgress>,

@@ -151,7 +151,7 @@ pub fn recovery_routes(ground: &Arc<RecoveryContext>, reports: Arc<Reports>, adm
 }
 
 /// The services of a node that waits to resync its replica: shard reads only.
-pub fn shard_routes(
+pub(crate) fn shard_routes(
     cluster: ClusterId,
     store: Arc<ShardStore>,
     reports: Arc<Reports>,

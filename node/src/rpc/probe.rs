@@ -10,7 +10,7 @@ use tonic::Response;
 
 /// The bootstrap state that a node reports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct BootstrapState {
+pub(crate) struct BootstrapState {
     /// The node that replied.
     pub node: NodeId,
     /// Its bootstrap id, or 0 if it has none.
@@ -20,7 +20,7 @@ pub struct BootstrapState {
 }
 
 /// Returns the peer's bootstrap state, or `None` if it does not reply in time.
-pub async fn bootstrap_state(peer: Channel) -> Option<BootstrapState> {
+pub(crate) async fn bootstrap_state(peer: Channel) -> Option<BootstrapState> {
     let reply = status_from(peer).await?;
     Some(BootstrapState {
         node: NodeId(reply.answering),
@@ -30,23 +30,23 @@ pub async fn bootstrap_state(peer: Channel) -> Option<BootstrapState> {
 }
 
 /// Whether the peer knows the node `id`; false if it does not reply in time.
-pub async fn knows_node(peer: Channel, id: NodeId) -> bool {
+pub(crate) async fn knows_node(peer: Channel, id: NodeId) -> bool {
     let nodes = status_from(peer).await.map_or_else(Vec::new, |reply| reply.nodes);
     nodes.iter().filter_map(|n| n.node.as_ref()).any(|node| node.id == id.0)
 }
 
 /// Returns the peer's last applied log index, or `None` if it does not reply in time.
-pub async fn applied_index(peer: Channel) -> Option<u64> {
+pub(crate) async fn applied_index(peer: Channel) -> Option<u64> {
     Some(status_from(peer).await?.applied)
 }
 
 /// Whether the peer is a running node, in any state.
-pub async fn is_running(peer: Channel) -> bool {
+pub(crate) async fn is_running(peer: Channel) -> bool {
     status_from(peer).await.is_some()
 }
 
 /// Whether `id` is a voter. Returns `None` unless the peer is a leader confirmed by a quorum.
-pub async fn has_vote(peer: Channel, id: NodeId) -> Option<bool> {
+pub(crate) async fn has_vote(peer: Channel, id: NodeId) -> Option<bool> {
     let reply = status_from(peer).await?;
     let votes = |status: &NodeStatus| status.voter && status.node.as_ref().is_some_and(|n| n.id == id.0);
     (!reply.stale).then(|| reply.nodes.iter().any(votes))

@@ -12,24 +12,24 @@ use tokio::sync::mpsc;
 use tonic::{Response, Status, Streaming};
 
 /// The stream of replies that the caller reads.
-pub type ReplyStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+pub(crate) type ReplyStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// Progress messages buffered for a slow caller.
 const QUEUED_MAX: usize = 4;
 
 /// Sends progress messages to the caller.
-pub struct ProgressSender<T>(mpsc::Sender<Result<T, Status>>);
+pub(crate) struct ProgressSender<T>(mpsc::Sender<Result<T, Status>>);
 
 impl<T> ProgressSender<T> {
     /// Sends a progress message, or drops it if the buffer is full. The final result is never
     /// dropped.
-    pub fn progress(&self, message: T) {
+    pub(crate) fn progress(&self, message: T) {
         let _ = self.0.try_send(Ok(message));
     }
 }
 
 /// Runs `operation` in its own task and streams its progress and result.
-pub fn spawn_stream<T, F>(operation: impl FnOnce(ProgressSender<T>) -> F) -> ReplyStream<T>
+pub(crate) fn spawn_stream<T, F>(operation: impl FnOnce(ProgressSender<T>) -> F) -> ReplyStream<T>
 where
     T: Send + 'static,
     F: Future<Output = Result<T, ApiError>> + Send + 'static,
@@ -48,7 +48,7 @@ where
 }
 
 /// Returns the stream of a call forwarded to another node, if it opens in time.
-pub async fn forward_stream<T: Send + 'static>(
+pub(crate) async fn forward_stream<T: Send + 'static>(
     call: impl Future<Output = Result<Response<Streaming<T>>, Status>>,
 ) -> Option<ReplyStream<T>> {
     match tokio::time::timeout(Duration::from_millis(STATUS_CONFIRM_MS * 2), call).await {

@@ -28,7 +28,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 /// Receives the membership calls of other nodes.
 #[async_trait]
-pub trait HeartbeatSink: Send + Sync {
+pub(crate) trait HeartbeatSink: Send + Sync {
     /// Handles a heartbeat. `from` is the authenticated caller, and the message names no other
     /// node.
     async fn beat(&self, from: NodeId, beat: HeartbeatRequest) -> Result<HeartbeatReply, ApiError>;
@@ -37,7 +37,7 @@ pub trait HeartbeatSink: Send + Sync {
 }
 
 /// Implements the Raft service.
-pub struct RaftService {
+pub(crate) struct RaftService {
     consensus: Consensus,
     heartbeats: Arc<dyn HeartbeatSink>,
     gate: Gate,
@@ -45,7 +45,7 @@ pub struct RaftService {
 
 impl RaftService {
     /// Creates the service for this replica.
-    pub fn new(consensus: Consensus, heartbeats: Arc<dyn HeartbeatSink>) -> Self {
+    pub(crate) fn new(consensus: Consensus, heartbeats: Arc<dyn HeartbeatSink>) -> Self {
         // Only nodes call, and they need no grants.
         RaftService { consensus, heartbeats, gate: Gate::without_catalogue(&[]) }
     }

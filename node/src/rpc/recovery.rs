@@ -28,7 +28,7 @@ use tokio::sync::mpsc;
 use tonic::{Request, Response, Status};
 
 /// Implements the Recovery service.
-pub struct RecoveryService {
+pub(crate) struct RecoveryService {
     ground: Arc<RecoveryContext>,
     gate: Gate,
 }
@@ -42,7 +42,7 @@ const KEEPALIVE_EVERY: Duration = Duration::from_secs(10);
 
 impl RecoveryService {
     /// Creates the service for a node in recovery mode.
-    pub fn new(ground: Arc<RecoveryContext>, gate: Gate) -> Self {
+    pub(crate) fn new(ground: Arc<RecoveryContext>, gate: Gate) -> Self {
         RecoveryService { ground, gate }
     }
 

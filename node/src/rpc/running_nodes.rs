@@ -21,7 +21,7 @@ pub(crate) struct RunningNodes<'a>(pub &'a NodeContext);
 impl RunningNodes<'_> {
     /// The nodes that can be listed, and the number of silent ones that are worth waiting for. A
     /// node of an earlier release is neither: it compares its own store once it is upgraded.
-    pub async fn roll_call(&self) -> Result<(Vec<NodeId>, usize), WorkFailed> {
+    pub(crate) async fn roll_call(&self) -> Result<(Vec<NodeId>, usize), WorkFailed> {
         let mut nodes = self.0.view()?.nodes()?;
         nodes.retain(|node| node.state != NodeState::Retired && !node.is_witness());
         let call = |node: NodeId| async move {

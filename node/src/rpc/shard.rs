@@ -47,7 +47,7 @@ use tonic::{Request, Response, Status, Streaming};
 use tracing::Instrument;
 
 /// Implements the Shards service.
-pub struct ShardService {
+pub(crate) struct ShardService {
     cluster: ClusterId,
     store: Arc<ShardStore>,
     reports: Arc<Reports>,
@@ -79,7 +79,7 @@ impl ShardService {
     }
 
     /// Creates a read-only service.
-    pub fn reading_only(
+    pub(crate) fn reading_only(
         cluster: ClusterId,
         store: Arc<ShardStore>,
         reports: Arc<Reports>,

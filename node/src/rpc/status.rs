@@ -31,7 +31,7 @@ pub(crate) struct StatusSources {
 
 impl StatusSources {
     /// The cluster status as this node sees it.
-    pub async fn cluster_status(&self) -> Result<StatusReply, ApiError> {
+    pub(crate) async fn cluster_status(&self) -> Result<StatusReply, ApiError> {
         let ctx = &self.ctx;
         let confirmed = what_if::confirm(ctx).await;
         let view = ctx.view().map_err(internal)?;
@@ -89,7 +89,12 @@ impl StatusSources {
     }
 
     /// The status of one node, without its feature level. `time` is the cluster time.
-    pub fn node_status(&self, node: NodeRecord, voters: &BTreeSet<NodeId>, time: Option<u64>) -> NodeStatus {
+    pub(crate) fn node_status(
+        &self,
+        node: NodeRecord,
+        voters: &BTreeSet<NodeId>,
+        time: Option<u64>,
+    ) -> NodeStatus {
         let health = self.health.of(node.id, node.state, Instant::now());
         let load = health.load.unwrap_or_default();
         let (rtt_us, disk_us) = load.pace.to_micros();

@@ -16,7 +16,7 @@ const RECHECKS: usize = 16;
 
 /// The uncommitted uploads of each client.
 #[derive(Default)]
-pub struct Uncommitted(Mutex<BTreeMap<Caller, Uploads>>);
+pub(crate) struct Uncommitted(Mutex<BTreeMap<Caller, Uploads>>);
 
 #[derive(Default)]
 struct Uploads {
@@ -29,7 +29,7 @@ struct Uploads {
 
 impl Uncommitted {
     /// Records a stored shard. A repeated upload counts once, and uploads by nodes do not count.
-    pub fn add(&self, caller: Caller, shard: ShardId, len: u64) {
+    pub(crate) fn add(&self, caller: Caller, shard: ShardId, len: u64) {
         if matches!(caller, Caller::Client(_)) {
             self.callers().entry(caller).or_default().add(shard, len);
         }
@@ -37,7 +37,7 @@ impl Uncommitted {
 
     /// Denies a caller that has reached the limit. `is_orphan` tells whether a shard is still
     /// stored and uncommitted.
-    pub fn check(
+    pub(crate) fn check(
         &self,
         caller: &Caller,
         is_orphan: impl Fn(ShardId) -> Result<bool, ApiError>,

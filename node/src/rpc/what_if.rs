@@ -29,7 +29,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Runs the analysis, reporting progress.
-pub async fn analyse(
+pub(crate) async fn analyse(
     ctx: &NodeContext,
     health: &FailureDetector,
     repairs: &Repairs,
@@ -82,7 +82,7 @@ pub async fn analyse(
 
 /// Whether a quorum confirms this node as leader in time, so that the next view is up to date.
 /// Callers reply even without that, because these calls matter most during an outage.
-pub async fn confirm(ctx: &NodeContext) -> bool {
+pub(crate) async fn confirm(ctx: &NodeContext) -> bool {
     let limit = Duration::from_millis(STATUS_CONFIRM_MS);
     let confirm = tokio::time::timeout(limit, ctx.consensus.read_index_leading());
     ctx.consensus.is_leader() && matches!(confirm.await, Ok(Ok(_)))
@@ -177,7 +177,7 @@ fn reply_of(
 }
 
 /// Converts pack counts by redundancy margin to their wire form, in ascending order.
-pub fn spare(counts: &BTreeMap<i64, Count>) -> Vec<SpareCount> {
+pub(crate) fn spare(counts: &BTreeMap<i64, Count>) -> Vec<SpareCount> {
     let row = |(spare, count): (&i64, &Count)| SpareCount {
         spare: *spare as i32,
         packs: count.packs,

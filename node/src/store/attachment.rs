@@ -34,7 +34,7 @@ pub(crate) enum Attachment {
 
 impl Attachment {
     /// The state after a failed attempt. A foreign store and a failed index stop the node instead.
-    pub fn after(error: StoreError) -> Result<Self, StoreError> {
+    pub(crate) fn after(error: StoreError) -> Result<Self, StoreError> {
         match error {
             StoreError::Vanished => Ok(Attachment::Absent(error.to_string())),
             StoreError::Io(why) if !why.get_ref().is_some_and(|why| why.is::<ForeignOwner>()) => {

@@ -19,13 +19,13 @@ pub(super) struct Backoff {
 
 impl Backoff {
     /// Adds an attempt. A failure from long ago does not count.
-    pub fn after(earlier: Option<Backoff>, now_ms: u64) -> Self {
+    pub(crate) fn after(earlier: Option<Backoff>, now_ms: u64) -> Self {
         let recent = earlier.filter(|earlier| now_ms.abs_diff(earlier.last_ms) < 2 * COSTLY_PAUSE_MS.end());
         Backoff { first_ms: recent.map_or(now_ms, |recent| recent.first_ms.min(now_ms)), last_ms: now_ms }
     }
 
     /// Each pause is twice as long as the attempts have lasted. A clock that is set back ends it.
-    pub fn is_over(self, now_ms: u64, pause_ms: RangeInclusive<u64>) -> bool {
+    pub(crate) fn is_over(self, now_ms: u64, pause_ms: RangeInclusive<u64>) -> bool {
         let doubled = self.last_ms.saturating_sub(self.first_ms).saturating_mul(2);
         now_ms < self.last_ms || now_ms - self.last_ms >= doubled.clamp(*pause_ms.start(), *pause_ms.end())
     }

@@ -53,7 +53,7 @@ impl Compactions {
     }
 
     /// Whether the task must wait. Its last error, if any, then counts as current.
-    pub fn is_paused(&self, task: Task, now_ms: u64) -> Result<bool, StoreError> {
+    pub(crate) fn is_paused(&self, task: Task, now_ms: u64) -> Result<bool, StoreError> {
         let Attempts { bytes, backoff: Some(backoff), error } = self.attempts(task)? else {
             return Ok(false);
         };
@@ -64,17 +64,17 @@ impl Compactions {
     }
 
     /// Charges the budget before these bytes are copied, because the run may end meanwhile.
-    pub fn charge(&self, task: Task, bytes: u64, now_ms: u64) -> Result<(), StoreError> {
+    pub(crate) fn charge(&self, task: Task, bytes: u64, now_ms: u64) -> Result<(), StoreError> {
         let earlier = self.attempts(task)?;
         let backoff = Some(Backoff::after(earlier.backoff, now_ms));
         Ok(self.index.save(&key(task), &Attempts { bytes: earlier.bytes + bytes, backoff, error: None })?)
     }
 
-    pub fn note_success(&self, task: Task) -> Result<(), StoreError> {
+    pub(crate) fn note_success(&self, task: Task) -> Result<(), StoreError> {
         Ok(self.index.save(&key(task), &Attempts::default())?)
     }
 
-    pub fn note_failure(&self, task: Task, error: &str, now_ms: u64) -> Result<(), StoreError> {
+    pub(crate) fn note_failure(&self, task: Task, error: &str, now_ms: u64) -> Result<(), StoreError> {
         self.unfinished().insert(task, error.into());
         let earlier = self.attempts(task)?;
         let backoff = Some(Backoff::after(earlier.backoff, now_ms));
@@ -82,15 +82,15 @@ impl Compactions {
     }
 
     /// Ends the pause of the tasks that were merely cut off.
-    pub fn resume(&self, now_ms: u64) {
+    pub(crate) fn resume(&self, now_ms: u64) {
         self.resumed_ms.store(now_ms, Ordering::Relaxed);
     }
 
-    pub fn held(&self) -> MutexGuard<'_, BTreeMap<Task, String>> {
+    pub(crate) fn held(&self) -> MutexGuard<'_, BTreeMap<Task, String>> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn unfinished(&self) -> MutexGuard<'_, BTreeMap<Task, String>> {
+    pub(crate) fn unfinished(&self) -> MutexGuard<'_, BTreeMap<Task, String>> {
         self.unfinished.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

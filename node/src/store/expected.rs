@@ -17,7 +17,7 @@ pub(crate) struct Expected(Option<Arc<Lookup>>);
 type Lookup = dyn Fn(ShardId) -> Option<Entry> + Send + Sync;
 
 impl Expected {
-    pub fn new(lookup: impl Fn(ShardId) -> Option<Entry> + Send + Sync + 'static) -> Self {
+    pub(crate) fn new(lookup: impl Fn(ShardId) -> Option<Entry> + Send + Sync + 'static) -> Self {
         Expected(Some(Arc::new(lookup)))
     }
 

@@ -28,16 +28,16 @@ impl Findings {
     }
 
     /// The time since which every shard has been written or read in full.
-    pub fn read_ms(&self) -> Option<u64> {
+    pub(crate) fn read_ms(&self) -> Option<u64> {
         Some(self.read_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0)
     }
 
-    pub fn set_read_ms(&self, ms: u64) {
+    pub(crate) fn set_read_ms(&self, ms: u64) {
         self.read_ms.store(ms, Ordering::Relaxed);
     }
 
     /// Missing and corrupt shards that the catalogue still counts as good.
-    pub fn unreported(&self) -> MutexGuard<'_, BTreeSet<ShardId>> {
+    pub(crate) fn unreported(&self) -> MutexGuard<'_, BTreeSet<ShardId>> {
         self.unreported.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -30,7 +30,7 @@ const WHOLE_READ_STRIDES_MAX: u64 = 2;
 const VERIFIED_EXPORT_KEY: &[u8] = b"verified export";
 
 /// Streams the verified blocks of one shard in ascending order, each block once.
-pub struct Reader {
+pub(crate) struct Reader {
     store: Arc<ShardStore>,
     id: ShardId,
     hash: ShardHash,
@@ -48,7 +48,7 @@ impl ShardStore {
     /// Opens a shard to read the blocks that cover `ranges`. The header and the block checksums are
     /// verified against `hash` here; [`Reader::next`] verifies the blocks. A shard that is marked
     /// bad still serves its good blocks.
-    pub async fn read(
+    pub(crate) async fn read(
         self: &Arc<Self>,
         id: ShardId,
         hash: ShardHash,
@@ -60,7 +60,7 @@ impl ShardStore {
     }
 
     /// The repository of a shard, or `None` if the shard is absent or its header is unreadable.
-    pub fn repo_of(&self, id: ShardId) -> Result<Option<RepoId>, StoreError> {
+    pub(crate) fn repo_of(&self, id: ShardId) -> Result<Option<RepoId>, StoreError> {
         Ok(self.index.get(id)?.filter(|entry| entry.payload_len > 0).map(|entry| entry.repo))
     }
 
@@ -303,7 +303,7 @@ pub(crate) fn runs_of(payload_len: u64, ranges: &[ShardRange]) -> Result<VecDequ
 
 impl Reader {
     /// The checksums of all blocks of the shard. Their root is the requested hash.
-    pub fn sums(&self) -> &ShardSums {
+    pub(crate) fn sums(&self) -> &ShardSums {
         &self.sums
     }
 
@@ -315,7 +315,7 @@ impl Reader {
 
     /// The next verified blocks, up to [`FRAME_BYTES`], with the number of the first. `None` at the
     /// end.
-    pub async fn next(&mut self) -> Result<Option<(u64, Bytes)>, StoreError> {
+    pub(crate) async fn next(&mut self) -> Result<Option<(u64, Bytes)>, StoreError> {
         let Some(run) = self.runs.front_mut() else { return Ok(None) };
         let first = run.start;
         let piece = first..run.end.min(first + BLOCKS_PER_PIECE);

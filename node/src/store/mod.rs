@@ -66,13 +66,14 @@ mod testkit;
 
 pub use crate::disk::SHARDS_DIR;
 pub(crate) use expected::Expected;
-pub use get::Reader;
+pub(crate) use get::Reader;
 pub(crate) use get::runs_of;
 pub use index::Entry;
 pub(crate) use listing::id_of_path;
 pub use orphans::Unexplained;
+pub use ownership::is_store_of;
 pub(crate) use ownership::{fence, is_ahead};
-pub use ownership::{is_store_of, reset_ownership, take_ownership};
+pub(crate) use ownership::{reset_ownership, take_ownership};
 pub use put::Put;
 pub use reconcile::ReconcileReport;
 pub use space::Stats;
@@ -159,7 +160,7 @@ pub enum StoreError {
 
 impl StoreError {
     /// Converts to the error that remote callers see.
-    pub fn on_node(self, node: farshore_core::id::NodeId) -> ShardError {
+    pub(crate) fn on_node(self, node: farshore_core::id::NodeId) -> ShardError {
         let text = self.to_string();
         match self {
             StoreError::Full { .. } => ShardError::Full(node, text),
@@ -182,11 +183,11 @@ pub(crate) fn is_damage(error: &io::Error) -> bool {
 }
 
 /// Exclusive locks on a set of shards; see [`ShardStore::hold`].
-pub struct Held(Vec<(ShardId, tokio::sync::OwnedMutexGuard<()>)>);
+pub(crate) struct Held(Vec<(ShardId, tokio::sync::OwnedMutexGuard<()>)>);
 
 impl Held {
     /// Releases the locks of the shards that `keep` rejects.
-    pub fn retain(&mut self, keep: impl Fn(ShardId) -> bool) {
+    pub(crate) fn retain(&mut self, keep: impl Fn(ShardId) -> bool) {
         self.0.retain(|(id, _)| keep(*id));
     }
 }
@@ -296,14 +297,14 @@ impl ShardStore {
 
     /// Fails if the shard directory is absent, or another disk is in its place. Either makes every shard
     /// look missing although none is lost.
-    pub async fn check_present(&self) -> Result<(), StoreError> {
+    async fn check_present(&self) -> Result<(), StoreError> {
         self.host.disk.len(HERE_FILE).await?.ok_or(StoreError::Vanished)?;
         // A bucket's marker is left to its lease, because each request costs money.
         if self.is_in_bucket() { Ok(()) } else { ownership::check(self.host.disk.as_ref()).await }
     }
 
     /// Whether the shards are in a bucket.
-    pub fn is_in_bucket(&self) -> bool {
+    pub(crate) fn is_in_bucket(&self) -> bool {
         !self.host.disk.can_be_unmounted(HERE_FILE)
     }
 
@@ -350,7 +351,7 @@ impl ShardStore {
 
     /// Median recent disk latency per MiB (per call for smaller calls), or `None` if there are too
     /// few recent samples.
-    pub fn disk_latency(&self) -> Option<std::time::Duration> {
+    pub(crate) fn disk_latency(&self) -> Option<std::time::Duration> {
         self.latency.median()
     }
 
@@ -361,14 +362,9 @@ impl ShardStore {
         }
     }
 
-    /// The store's space limits.
-    pub fn options(&self) -> StoreOptions {
-        self.options
-    }
-
     /// Resolves with the reason once the index has failed, or the store is ahead of this node. A
     /// node that kept running would look healthy but refuse every shard.
-    pub async fn failed(&self) -> String {
+    pub(crate) async fn failed(&self) -> String {
         tokio::select! {
             biased;
             why = self.index.failed() => format!("the shard index failed: {why}"),
@@ -400,7 +396,7 @@ impl ShardStore {
     ///
     /// Only the sweeper may call this, for shards that the catalogue condemns at a confirmed log
     /// index. A failure on one shard does not stop the others; the last error is returned.
-    pub async fn remove(self: &Arc<Self>, held: Held) -> Removed {
+    pub(crate) async fn remove(self: &Arc<Self>, held: Held) -> Removed {
         let store = self.clone();
         let removing = run_to_completion(async move {
             let mut removed = Removed::default();
@@ -461,7 +457,7 @@ impl ShardStore {
     ///
     /// A caller that removes shards must lock them *before* it asks whether they are condemned.
     /// Otherwise it could act on a stale answer and remove a copy that was acknowledged in between.
-    pub async fn hold(&self, ids: impl IntoIterator<Item = ShardId>) -> Held {
+    pub(crate) async fn hold(&self, ids: impl IntoIterator<Item = ShardId>) -> Held {
         // Lock in ascending order to avoid deadlock.
         let mut held = vec![];
         for id in ids.into_iter().collect::<BTreeSet<_>>() {
@@ -509,7 +505,7 @@ impl ShardStore {
 
 /// The outcome of [`ShardStore::remove`].
 #[derive(Debug)]
-pub struct Removed {
+pub(crate) struct Removed {
     /// The shards that were durably removed.
     pub shards: Vec<ShardId>,
     /// The last error, if any shard could not be removed.

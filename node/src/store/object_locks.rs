@@ -58,20 +58,20 @@ impl ObjectLocks {
         ObjectLocks { records, status: watch::Sender::default(), bucket: OnceLock::new() }
     }
 
-    pub fn get(&self, shard: ShardId, version: &Version) -> Result<Option<LockNote>, StoreError> {
+    pub(crate) fn get(&self, shard: ShardId, version: &Version) -> Result<Option<LockNote>, StoreError> {
         self.read(&key(shard, version))
     }
 
-    pub fn set(&self, shard: ShardId, version: &Version, note: LockNote) -> Result<(), StoreError> {
+    pub(crate) fn set(&self, shard: ShardId, version: &Version, note: LockNote) -> Result<(), StoreError> {
         self.write(key(shard, version), &note)
     }
 
-    pub fn forget(&self, shard: ShardId, version: &Version) -> Result<(), StoreError> {
+    pub(crate) fn forget(&self, shard: ShardId, version: &Version) -> Result<(), StoreError> {
         Ok(self.records.write(vec![delete(TABLE, key(shard, version))])?)
     }
 
     /// The `now_ms` of the first call with this index.
-    pub fn first_pass_ms(&self, now_ms: u64) -> Result<u64, StoreError> {
+    pub(crate) fn first_pass_ms(&self, now_ms: u64) -> Result<u64, StoreError> {
         self.read(FIRST_PASS)?.map_or_else(|| self.write(FIRST_PASS.into(), &now_ms).map(|()| now_ms), Ok)
     }
 
@@ -85,7 +85,7 @@ impl ObjectLocks {
         Ok(self.records.write(vec![put(TABLE, key, VERSION, &payload)])?)
     }
 
-    pub async fn flush(&self) -> Result<(), StoreError> {
+    pub(crate) async fn flush(&self) -> Result<(), StoreError> {
         Ok(self.records.flush().await?)
     }
 }

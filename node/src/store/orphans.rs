@@ -58,18 +58,18 @@ impl OrphanNotes {
     }
 
     /// A note that a later release wrote counts as absent.
-    pub fn get(&self, shard: ShardId) -> Result<Option<OrphanNote>, StoreError> {
+    pub(crate) fn get(&self, shard: ShardId) -> Result<Option<OrphanNote>, StoreError> {
         let found = self.records.get(TABLE, &key(shard))?.filter(|(version, _)| *version == VERSION);
         Ok(found.and_then(|(_, payload)| postcard::from_bytes(&payload).ok()))
     }
 
-    pub fn set(&self, shard: ShardId, note: OrphanNote) -> Result<(), StoreError> {
+    pub(crate) fn set(&self, shard: ShardId, note: OrphanNote) -> Result<(), StoreError> {
         Ok(self.records.write(vec![put(TABLE, key(shard), VERSION, &encode(&note))])?)
     }
 
     /// Replaces the notes of the shards after `after` and up to `last`. `None` is no bound. Returns
     /// whether anything changed.
-    pub fn replace(
+    pub(crate) fn replace(
         &self,
         (after, last): (Option<ShardId>, Option<ShardId>),
         notes: &[(ShardId, OrphanNote)],
@@ -94,20 +94,20 @@ impl OrphanNotes {
         Ok(true)
     }
 
-    pub async fn flush(&self) -> Result<(), StoreError> {
+    pub(crate) async fn flush(&self) -> Result<(), StoreError> {
         Ok(self.records.flush().await?)
     }
 
     /// Whether this node has seen the catalogue claim the era.
-    pub fn is_era_claimed(&self, era: u32) -> Result<bool, StoreError> {
+    pub(crate) fn is_era_claimed(&self, era: u32) -> Result<bool, StoreError> {
         Ok(self.records.get(TABLE, CLAIMED_ERA)?.is_some_and(|(_, noted)| noted == era.to_be_bytes()))
     }
 
-    pub fn set_era_claimed(&self, era: u32) -> Result<(), StoreError> {
+    pub(crate) fn set_era_claimed(&self, era: u32) -> Result<(), StoreError> {
         Ok(self.records.write(vec![put(TABLE, CLAIMED_ERA, VERSION, &era.to_be_bytes())])?)
     }
 
-    pub fn set_unexplained(&self, counted: Unexplained) {
+    pub(crate) fn set_unexplained(&self, counted: Unexplained) {
         *self.unexplained.lock().unwrap_or_else(PoisonError::into_inner) = counted;
     }
 }

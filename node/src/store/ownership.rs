@@ -209,7 +209,7 @@ pub(super) async fn is_unchanged(disk: &dyn Disk, since: u64) -> io::Result<bool
 /// Replaces the marker, which fences off the node that has used these shards so far. Returns once
 /// that node, if it still runs, can no longer add or delete a shard. In a store that refuses writes, it is
 /// fenced off like an old clone, by the first write that succeeds.
-pub async fn take_ownership(host: &Host) -> Result<(), StoreError> {
+pub(crate) async fn take_ownership(host: &Host) -> Result<(), StoreError> {
     let disk = host.disk.as_ref();
     let written = write(disk, Marker { token: random(host.entropy.as_ref()), count: 0 }).await;
     let is_refused = written.as_ref().map_or(!disk.can_be_unmounted(HERE_FILE), |is_written| !is_written);
@@ -303,7 +303,7 @@ async fn advance(host: &Host, markers: Markers) -> Result<bool, StoreError> {
 
 /// Makes the node take over its bucket at the next start, even if the bucket's marker is ahead of
 /// this data directory. Does nothing for a local disk.
-pub async fn reset_ownership(disk: &dyn Disk) -> io::Result<()> {
+pub(crate) async fn reset_ownership(disk: &dyn Disk) -> io::Result<()> {
     if disk.can_be_unmounted(HERE_FILE) { Ok(()) } else { disk.remove(PLACE_FILE).await }
 }
 

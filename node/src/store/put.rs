@@ -103,7 +103,7 @@ impl ShardStore {
 
     /// Verifies a stored copy of this shard and returns its hash as a receipt. `None` if it is
     /// absent or corrupt.
-    pub async fn verify_existing(
+    pub(crate) async fn verify_existing(
         self: &Arc<Self>,
         header: &ShardHeader,
     ) -> Result<Option<ShardHash>, StoreError> {

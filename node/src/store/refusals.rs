@@ -111,7 +111,7 @@ impl Drop for PendingRead<'_> {
 }
 
 impl Refusals {
-    pub fn load(index: &Index) -> Result<Self, KvError> {
+    pub(crate) fn load(index: &Index) -> Result<Self, KvError> {
         let record = match (index.load(KEY)?, index.note(Note::RefusedBytes)?) {
             (None, Some(len @ 1..)) => Record {
                 refused: Refused { writes: Some("it is full".into()), is_full: true, ..Refused::default() },

@@ -61,11 +61,11 @@ pub(crate) struct ExtraSnapshot {
 impl Standing {
     /// False while the catalogue may be a rolled-back copy. An export or a backup would then start a
     /// second history.
-    pub fn permits_writes(&self) -> bool {
+    pub(crate) fn permits_writes(&self) -> bool {
         matches!(self, Standing::Current | Standing::Undecided | Standing::Forked(_))
     }
 
-    pub fn forks(&self) -> &[Fork] {
+    pub(crate) fn forks(&self) -> &[Fork] {
         if let Standing::Forked(forks) = self { forks } else { &[] }
     }
 
@@ -90,7 +90,7 @@ pub(crate) struct HistoryState {
 
 impl HistoryState {
     /// Asks for a comparison with the export that this shard belongs to.
-    pub fn report_unknown(&self, shard: ShardId) {
+    pub(crate) fn report_unknown(&self, shard: ShardId) {
         self.unknown.send_if_modified(|unknown| unknown.len() < EXPORT_STRIPES_MAX && unknown.insert(shard));
     }
 
@@ -123,7 +123,7 @@ impl ShardStore {
     }
 
     /// Describes the other histories of the catalogue that this store holds, if there are any.
-    pub fn fork(&self) -> Option<String> {
+    pub(crate) fn fork(&self) -> Option<String> {
         let standing = self.standing();
         let forks: Vec<&str> = standing.forks().iter().map(|fork| fork.summary.as_str()).collect();
         (!forks.is_empty()).then(|| forks.join("; "))

@@ -12,7 +12,7 @@ type Call = (ShardId, u64);
 pub(crate) struct Trackers(Mutex<BTreeMap<Call, Weak<Tracker>>>);
 
 impl Trackers {
-    pub fn add(&self, call: Call, is_foreground: bool) -> Arc<Tracker> {
+    pub(crate) fn add(&self, call: Call, is_foreground: bool) -> Arc<Tracker> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let tracker = Tracker::new(is_foreground);
         all.retain(|_, tracker| tracker.strong_count() > 0);
@@ -20,7 +20,7 @@ impl Trackers {
         tracker
     }
 
-    pub fn get(&self, call: Call) -> Option<Arc<Tracker>> {
+    pub(crate) fn get(&self, call: Call) -> Option<Arc<Tracker>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&call)?.upgrade()
     }
 }

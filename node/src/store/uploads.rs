@@ -28,11 +28,11 @@ pub(crate) struct Receiving<'a> {
 
 impl UploadRates {
     /// `for_header` is how long the upload's first message took to arrive.
-    pub fn begin(&self, len: u64, for_header: Duration) -> Receiving<'_> {
+    pub(crate) fn begin(&self, len: u64, for_header: Duration) -> Receiving<'_> {
         Receiving { rates: self, began: Instant::now() - for_header, len, received: 0 }
     }
 
-    pub fn median(&self) -> Option<u64> {
+    pub(crate) fn median(&self) -> Option<u64> {
         let samples = self.samples();
         let fresh = samples.iter().filter(|(at, _)| at.elapsed() < SAMPLE_AGE_MAX);
         let mut rates = Vec::from_iter(fresh.map(|(_, rate)| *rate));

@@ -58,7 +58,7 @@ fn scope_text(repo: Option<RepoId>, global: &Global) -> String {
 }
 
 /// `farshore cluster grant`.
-pub async fn grant(args: &GrantArgs, global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn grant(args: &GrantArgs, global: &Global) -> Result<u8, Exit> {
     let name: Name = args.client.parse().map_err(Exit::failure)?;
     let role: Role = args.role.parse().map_err(Exit::failure)?;
     let client = connect(global).await?;
@@ -78,7 +78,7 @@ pub async fn grant(args: &GrantArgs, global: &Global) -> Result<u8, Exit> {
 }
 
 /// `farshore cluster revoke`.
-pub async fn revoke(args: &RevokeArgs, global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn revoke(args: &RevokeArgs, global: &Global) -> Result<u8, Exit> {
     let name: Name = args.client.parse().map_err(Exit::failure)?;
     let client = connect(global).await?;
     let repo = scope(&client, global).await?;
@@ -116,7 +116,7 @@ fn warn_of_operator(name: &Name, global: &Global) -> Result<(), Exit> {
 }
 
 /// `farshore cluster clients`.
-pub async fn clients(global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn clients(global: &Global) -> Result<u8, Exit> {
     let clients = connect(global).await?.operator()?.clients().await?;
     let mut grants = Vec::new();
     for client in &clients {

@@ -19,7 +19,7 @@ enum Output {
 }
 
 /// Applies the staged changes.
-pub async fn run(args: &ApplyArgs, global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn run(args: &ApplyArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let epoch = client.operator()?.apply(args.epoch, None, args.accept_loss, false).await?;
     warn_of_stranded(&client, |_| false, global).await?;

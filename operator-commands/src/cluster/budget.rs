@@ -97,7 +97,7 @@ pub fn link_of(text: &str) -> Result<(Region, Region, Option<LinkBudget>), Exit>
 }
 
 /// Applies the requested changes, then shows the budgets.
-pub async fn run(args: &BudgetArgs, global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn run(args: &BudgetArgs, global: &Global) -> Result<u8, Exit> {
     let links: Vec<_> = args.link.iter().map(|text| link_of(text)).collect::<Result<_, _>>()?;
     let client = connect(global).await?;
     let operator = client.operator()?;

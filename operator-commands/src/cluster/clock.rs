@@ -26,7 +26,7 @@ enum Output {
 }
 
 /// Runs `farshore cluster clock`.
-pub async fn run(args: &ClockArgs, global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn run(args: &ClockArgs, global: &Global) -> Result<u8, Exit> {
     let date_ms = args.confirm.as_deref().map(parse_date).transpose();
     let date_ms = date_ms.map_err(|why| Exit::failure(format!("--confirm: {why}")))?;
     let client = profile::connect(global).await?;

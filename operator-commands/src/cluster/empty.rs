@@ -23,7 +23,7 @@ enum Output {
 }
 
 /// `farshore cluster empty`.
-pub async fn run(args: &EmptyArgs, global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn run(args: &EmptyArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let found = client.find_repository(&args.repository).await?;
     let name = found.name();

@@ -28,7 +28,7 @@ enum Output {
 }
 
 /// `farshore cluster export`.
-pub async fn run(global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn run(global: &Global) -> Result<u8, Exit> {
     let client = profile::connect(global).await?;
     let made = client.export_catalogue().await?;
     if global.json {

@@ -32,7 +32,7 @@ enum Output {
 }
 
 /// `farshore cluster history`.
-pub async fn run(args: &HistoryArgs, global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn run(args: &HistoryArgs, global: &Global) -> Result<u8, Exit> {
     let client = profile::connect(global).await?;
     let mut found = client.histories().await?;
     if let Some(id) = args.discard.as_deref().map(str::trim) {

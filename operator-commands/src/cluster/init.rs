@@ -14,7 +14,7 @@ use farshore_sdk::store::{self, Store, parse_capacity};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-pub fn run(args: &ClusterInitArgs) -> Result<u8, Exit> {
+pub(crate) fn run(args: &ClusterInitArgs) -> Result<u8, Exit> {
     let occupied = std::fs::read_dir(&args.dir).is_ok_and(|mut entries| entries.next().is_some());
     if occupied {
         let dir = args.dir.display();

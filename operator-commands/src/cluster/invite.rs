@@ -22,7 +22,7 @@ use farshore_sdk::provision::setup::NewNode;
 use std::path::Path;
 
 /// Prints a code and waits until a machine redeems it.
-pub async fn run(args: &InviteArgs, global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn run(args: &InviteArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let dir = given_or_with_authority(args.dir.as_deref(), global.profile())?;
     let open = Invitation::open(&dir, &args.invitation, &client, global);

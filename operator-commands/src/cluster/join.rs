@@ -7,7 +7,7 @@ use crate::install::node::enrol::{check_writable, profile_of, read_code, redeem}
 use farshore_sdk::files::write;
 
 /// Redeems the code and writes the profile.
-pub async fn run(args: &JoinArgs) -> Result<u8, Exit> {
+pub(crate) async fn run(args: &JoinArgs) -> Result<u8, Exit> {
     let file = args.write.clone().unwrap_or_else(|| "profile.toml".into());
     if file.exists() {
         return Err(Exit::failure(format!("{} exists; name another file with --write", file.display())));

@@ -69,7 +69,7 @@ enum Output {
 }
 
 /// Starts, cancels, waits for or lists migrations.
-pub async fn run(args: &MigrateArgs, global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn run(args: &MigrateArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let wait = args.wait.as_deref().map(parse_duration).transpose().map_err(Exit::failure)?;
     let region = |text: &str| text.parse::<Region>().map_err(|e| Exit::failure(e.to_string()));

@@ -8,7 +8,7 @@ use crate::output::json::to_value;
 use crate::output::watch;
 use farshore_sdk::health::report::load_report;
 
-pub async fn run(args: &NodesArgs, global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn run(args: &NodesArgs, global: &Global) -> Result<u8, Exit> {
     let client = profile::connect(global).await?;
     let render = || async {
         let report = load_report(&client).await?;

@@ -19,7 +19,7 @@ use std::path::Path;
 
 const CERTIFICATE_DAYS: u64 = 3_653;
 
-pub async fn run(args: &RevokeArgs, global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn run(args: &RevokeArgs, global: &Global) -> Result<u8, Exit> {
     let name: Name = args.client.parse().map_err(Exit::failure)?;
     let elsewhere = || Exit::failure("only an operator can offboard; run this where `farshore setup` works");
     let dir = local_cluster::with_authority(global.profile()).ok_or_else(elsewhere)?;

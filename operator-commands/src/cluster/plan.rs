@@ -21,7 +21,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 /// Stages the requested changes and shows the effect of all staged changes.
-pub async fn run(args: &PlanArgs, global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn run(args: &PlanArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let topology = client.topology().await?;
     let mut asked = Vec::new();

@@ -39,7 +39,7 @@ struct Usage {
 }
 
 /// `farshore cluster quota`.
-pub async fn run(args: &QuotaArgs, global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn run(args: &QuotaArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let operator = client.operator()?;
     let mut known = operator.repositories().await?;

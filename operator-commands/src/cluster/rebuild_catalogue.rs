@@ -52,7 +52,7 @@ enum Output {
 }
 
 /// `farshore cluster rebuild-catalogue`.
-pub async fn run(args: &RebuildArgs, global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn run(args: &RebuildArgs, global: &Global) -> Result<u8, Exit> {
     let profile = profile::read_profile(global)?;
     let cluster = profile.cluster.to_string();
     if let Some(typed) = &args.yes_i_lost_the_catalogue

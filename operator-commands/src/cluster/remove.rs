@@ -8,7 +8,7 @@ use crate::install::membership::topology::change_now;
 use farshore_core::topology::Change;
 
 /// Removes a lost or drained node permanently.
-pub async fn run(args: &RemoveArgs, global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn run(args: &RemoveArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let node = find(&client.topology().await?, &args.node)?;
     change_now(&client, Change::Remove(node.id), args.accept_loss, false, global).await?;

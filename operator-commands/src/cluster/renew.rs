@@ -25,7 +25,7 @@ const UNKNOWN_ENDPOINT: &str = "localhost:7400";
 
 /// Issues new certificates for the existing keys, or performs one step of a CA rotation. The machines that
 /// are known through SSH get the result at once.
-pub async fn run(args: &RenewArgs, global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn run(args: &RenewArgs, global: &Global) -> Result<u8, Exit> {
     let (advice, complete) = step(args, global).await?;
     print!("{advice}");
     complete.map(|()| exit::OK)

@@ -35,7 +35,7 @@ enum Output {
 }
 
 /// Shows the state of repair once, or repeatedly with `--watch`.
-pub async fn run(args: &RepairArgs, global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn run(args: &RepairArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let refresh = || render(&client, global.json);
     match args.watching.watch {

@@ -103,7 +103,7 @@ struct NodeProgress {
 }
 
 /// Runs the form of the command that the flags ask for.
-pub async fn run(args: &ScrubArgs, global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn run(args: &ScrubArgs, global: &Global) -> Result<u8, Exit> {
     if args.status {
         scrub_status(global).await
     } else if args.pause || args.resume || args.every.is_some() {

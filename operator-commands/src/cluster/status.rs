@@ -15,7 +15,7 @@ fn render(report: &Report, global: &Global) -> String {
     if global.json { format!("{}\n", report::json::status(report)) } else { report::text::status(report) }
 }
 
-pub async fn run(args: &StatusArgs, global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn run(args: &StatusArgs, global: &Global) -> Result<u8, Exit> {
     let client = profile::connect(global).await?;
     if let Some(seconds) = args.watching.watch {
         return watch::every(seconds, global, || async {

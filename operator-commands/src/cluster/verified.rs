@@ -82,7 +82,7 @@ struct Recheck {
 }
 
 /// Lists the records, or rechecks one.
-pub async fn run(args: &VerifiedArgs, global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn run(args: &VerifiedArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let operator = client.operator()?;
     let Some(number) = args.number else {

@@ -22,7 +22,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 /// With a store, a role or a bundle, the node is installed and started. Otherwise only its files are written.
-pub async fn run(args: &NodeJoinArgs) -> Result<u8, Exit> {
+pub(crate) async fn run(args: &NodeJoinArgs) -> Result<u8, Exit> {
     let store = match &args.stores[..] {
         [] => None,
         [text] => Some(store::parse(text)?.1),

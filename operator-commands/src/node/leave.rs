@@ -6,7 +6,7 @@ use crate::install::membership::topology;
 use farshore_sdk::provision::local_node::read_config;
 
 /// Runs `cluster drain` for the node that the configuration names.
-pub async fn run(args: NodeLeaveArgs, global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn run(args: NodeLeaveArgs, global: &Global) -> Result<u8, Exit> {
     let config = read_config(&args.config)?;
     let drain = DrainArgs { node: config.name.to_string(), cancel: false, recode: false, wait: args.wait };
     topology::drain(&drain, global).await

@@ -20,7 +20,7 @@ const CALL_WAIT: Duration = Duration::from_secs(3);
 const FULL_BELOW_BYTES: u64 = 16 << 20;
 
 /// `farshore node watch`. It runs beside the node, which systemd does not start without its disk.
-pub async fn watch(path: &Path) -> Result<u8, Exit> {
+pub(crate) async fn watch(path: &Path) -> Result<u8, Exit> {
     let mut had_fault = false;
     while path.exists() {
         had_fault = report(path, had_fault).await?;
@@ -30,7 +30,7 @@ pub async fn watch(path: &Path) -> Result<u8, Exit> {
 }
 
 /// Reports a fault of the disk, or its end. Returns whether there is one.
-pub async fn report(path: &Path, had_fault: bool) -> Result<bool, Exit> {
+pub(crate) async fn report(path: &Path, had_fault: bool) -> Result<bool, Exit> {
     let config = read_config(path)?;
     let outage = &inspect(&config.data_dir);
     let has_fault = outage.is_full || outage.is_unmounted;

@@ -8,7 +8,7 @@ use farshore_sdk::provision::local_node::end_with_parent;
 use farshore_sdk::recovery;
 
 /// `farshore node recover`.
-pub async fn run(args: NodeRecoverArgs) -> Result<u8, Exit> {
+pub(crate) async fn run(args: NodeRecoverArgs) -> Result<u8, Exit> {
     if args.node.with_parent {
         end_with_parent()?;
     }

@@ -6,7 +6,7 @@ use farshore_node::recovery;
 use farshore_sdk::provision::local_node::{Prepared, prepare};
 
 /// `farshore node recover-quorum`.
-pub async fn run(args: RecoverQuorumArgs) -> Result<u8, Exit> {
+pub(crate) async fn run(args: RecoverQuorumArgs) -> Result<u8, Exit> {
     let Prepared { host, config, credentials, .. } = prepare(&args.config).await?;
     let name = config.name.clone();
     let confirmed = args.i_have_lost_the_other_voters.as_deref();

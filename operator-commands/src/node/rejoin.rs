@@ -7,7 +7,7 @@ use farshore_node::recovery;
 use farshore_sdk::provision::local_node::{Prepared, move_away, prepare};
 
 /// `farshore node rejoin`.
-pub async fn run(args: RejoinArgs) -> Result<u8, Exit> {
+pub(crate) async fn run(args: RejoinArgs) -> Result<u8, Exit> {
     let Prepared { host, config, credentials, .. } = prepare(&args.config).await?;
     let dir = config.data_dir.clone();
     let confirmed = args.i_give_up_this_replica.as_deref();

@@ -11,7 +11,7 @@ use farshore_sdk::provision::service::{Ended, Hosting, serve};
 use farshore_sdk::up::note;
 use futures_util::FutureExt;
 
-pub async fn run(args: NodeRunArgs) -> Result<u8, Exit> {
+pub(crate) async fn run(args: NodeRunArgs) -> Result<u8, Exit> {
     if args.with_parent {
         end_with_parent()?;
     }

@@ -13,7 +13,7 @@ const PACK_ROW_BYTES: f64 = 768.0;
 const CHUNKS_PER_FILE: (f64, f64) = (1.0, 0.3);
 
 /// The rows of the catalogue.
-pub struct Rows {
+pub(crate) struct Rows {
     pub chunks: f64,
     pub packs: f64,
 }
@@ -21,7 +21,7 @@ pub struct Rows {
 impl Rows {
     /// Counts the rows for everything that is kept. Chunks are cut before compression, and packs are
     /// filled after it.
-    pub fn of(site: &Site, config: &RepoConfig) -> Self {
+    pub(crate) fn of(site: &Site, config: &RepoConfig) -> Self {
         let plain = site.kept() / site.data.stored;
         let files = site.data.files * plain / site.data.size;
         let per_file = if config.bundle_bytes == 0 { CHUNKS_PER_FILE.0 } else { CHUNKS_PER_FILE.1 };
@@ -30,7 +30,7 @@ impl Rows {
     }
 
     /// Their size on one node's disk.
-    pub fn bytes(&self) -> f64 {
+    pub(crate) fn bytes(&self) -> f64 {
         self.chunks * CHUNK_ROW_BYTES + self.packs * PACK_ROW_BYTES
     }
 }

@@ -12,7 +12,7 @@ use farshore_core::units::Bytes;
 
 /// The identity of a figure.
 #[derive(Clone, Copy)]
-pub struct Kind {
+pub(crate) struct Kind {
     /// The model's id in the JSON output. Released, so it never changes.
     pub id: &'static str,
     /// The figure's name in the JSON output. Released, so it never changes.
@@ -46,7 +46,7 @@ const CATALOGUE_SIZE: Kind = kind("M1", "catalogue on every node", "catalogue si
 
 impl Kind {
     /// The name of the model that the id stands for.
-    pub fn model(self) -> &'static str {
+    pub(crate) fn model(self) -> &'static str {
         match self.id {
             "D1" | "D2" | "R1" => "exact",
             "D3" => "binomial model",
@@ -77,7 +77,7 @@ impl Kind {
     }
 }
 
-pub struct Figure {
+pub(crate) struct Figure {
     pub kind: Kind,
     pub value: f64,
     /// The value, formatted.
@@ -87,7 +87,7 @@ pub struct Figure {
 }
 
 /// Every figure of a profile. `rpo` is the recovery point, in seconds.
-pub fn all(site: &Site, config: &RepoConfig, p: &Profile, rpo: f64) -> Result<Vec<Figure>, BadModel> {
+pub(crate) fn all(site: &Site, config: &RepoConfig, p: &Profile, rpo: f64) -> Result<Vec<Figure>, BadModel> {
     let mut figures = Vec::from(layout(p));
     figures.extend(durability(site, p)?);
     figures.extend(repair(site, p));
@@ -188,11 +188,11 @@ fn catalogue(site: &Site, config: &RepoConfig, p: &Profile) -> Figure {
     CATALOGUE_SIZE.figure(rows.bytes(), bytes(rows.bytes()).to_string(), inputs)
 }
 
-pub fn bytes(n: f64) -> Bytes {
+pub(crate) fn bytes(n: f64) -> Bytes {
     Bytes(n as u64)
 }
 
-pub fn time(seconds: f64) -> String {
+pub(crate) fn time(seconds: f64) -> String {
     span((seconds * 1_000.0) as u64)
 }
 
@@ -205,6 +205,6 @@ fn loss(probability: f64) -> String {
 }
 
 /// `4/2/0`: nodes that may be lost in addition to no region, one region and two regions.
-pub fn tolerance(guarantees: &[usize]) -> String {
+pub(crate) fn tolerance(guarantees: &[usize]) -> String {
     guarantees.iter().map(usize::to_string).collect::<Vec<_>>().join("/")
 }

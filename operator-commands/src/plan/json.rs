@@ -8,7 +8,7 @@ use serde::Serialize;
 /// The output of `farshore plan --json`: one line. All figures are model estimates.
 #[derive(Serialize, JsonSchema)]
 #[serde(tag = "message_type", rename_all = "snake_case")]
-pub enum Output {
+pub(crate) enum Output {
     Plan {
         /// The loss to survive, such as `1 region + 1 node`.
         asked: String,
@@ -26,7 +26,7 @@ pub enum Output {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct Candidate {
+pub(crate) struct Candidate {
     /// Whether this is the cheapest scheme that meets the requested goal.
     recommended: bool,
     /// The goal that the scheme was chosen for.
@@ -52,7 +52,7 @@ pub struct Candidate {
 }
 
 impl Candidate {
-    pub fn new(p: &Profile, recommended: bool) -> Self {
+    pub(crate) fn new(p: &Profile, recommended: bool) -> Self {
         Candidate {
             recommended,
             survives: p.name.clone(),
@@ -70,7 +70,7 @@ impl Candidate {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct Figure {
+pub(crate) struct Figure {
     /// The model: D1 storage overhead, D2 tolerated losses, D3 binomial model, D8 Markov model, D9
     /// region-loss bound, D14 outage model, R1 repair traffic, T1 restore time, T2 recovery point,
     /// T5 rebuild time, C1 annual cost, C3 cost of losing a region, M1 catalogue size.
@@ -93,7 +93,7 @@ impl From<figures::Figure> for Figure {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct Schedule {
+pub(crate) struct Schedule {
     /// The kinds of backup in the schedule.
     pub name: &'static str,
     /// Bytes read from the source per month.
@@ -105,7 +105,7 @@ pub struct Schedule {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct Monthly {
+pub(crate) struct Monthly {
     /// Where the nodes run: `inside` their buckets' clouds, `outside` with the default timing, or
     /// outside with the timing of `farshore up` (`up`).
     pub nodes_run: &'static str,

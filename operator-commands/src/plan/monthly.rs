@@ -20,7 +20,7 @@ const PLACEMENTS: [(&str, &str, &str, bool); 3] = [
 ];
 
 /// The bill for each placement of the nodes. `window` is a backup's duration in seconds.
-pub fn bills(site: &Site, p: &Profile, window: f64) -> Result<Vec<Monthly>, Exit> {
+pub(crate) fn bills(site: &Site, p: &Profile, window: f64) -> Result<Vec<Monthly>, Exit> {
     let nodes = site.regions.iter().map(|region| region.nodes).sum();
     let layout = Layout { k: p.grid.k(), n: p.grid.n(), nodes };
     let usage = usage(site, window);

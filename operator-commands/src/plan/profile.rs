@@ -11,7 +11,7 @@ const YEAR_S: f64 = YEAR_HOURS * 3_600.0;
 
 /// The failure domain that a row of the scheme's grid stands for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Domain {
+pub(crate) enum Domain {
     Region,
     /// The model takes all shards of a provider to be in one of its regions, which is the worst
     /// case.
@@ -19,7 +19,7 @@ pub enum Domain {
 }
 
 impl Domain {
-    pub fn plural(self) -> &'static str {
+    pub(crate) fn plural(self) -> &'static str {
         match self {
             Domain::Region => "regions",
             Domain::Provider => "providers",
@@ -29,7 +29,7 @@ impl Domain {
 
 /// A coding scheme evaluated for a site.
 #[derive(Clone, Debug)]
-pub struct Profile {
+pub(crate) struct Profile {
     /// The goal that the scheme was chosen for.
     pub name: String,
     /// The scheme: `4+2`, or `×2` for replication.
@@ -61,7 +61,7 @@ pub struct Profile {
 }
 
 impl Profile {
-    pub fn new(
+    pub(crate) fn new(
         name: String,
         code: String,
         grid: Grid,
@@ -127,7 +127,7 @@ impl Profile {
 
     /// The annual loss probability if regions fail `often` times as often and take `long` times as
     /// long to rebuild.
-    pub fn sensitivity(&self, site: &Site, often: f64, long: f64) -> Result<f64, BadModel> {
+    pub(crate) fn sensitivity(&self, site: &Site, often: f64, long: f64) -> Result<f64, BadModel> {
         let rates = Rates {
             region_loss: self.rates.region_loss * often,
             provider_loss: self.rates.provider_loss * often,
@@ -138,7 +138,7 @@ impl Profile {
     }
 
     /// The kind of failure that contributes most to the loss probability, and its share.
-    pub fn dominating(&self, site: &Site) -> Result<(&'static str, f64), BadModel> {
+    pub(crate) fn dominating(&self, site: &Site) -> Result<(&'static str, f64), BadModel> {
         let rates = self.rates;
         let without = [
             ("the loss of whole regions", Rates { region_loss: 0.0, ..rates }),

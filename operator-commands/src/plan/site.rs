@@ -10,7 +10,7 @@ use farshore_core::units::{Bytes, parse_duration};
 use serde::de::{Deserialize, Deserializer, Error};
 
 /// Every setting with its default. Prices are list prices of November 2026, rounded.
-pub const EXAMPLE: &str = r#"# For `farshore plan --site FILE`. These values are assumptions; replace them with yours.
+pub(crate) const EXAMPLE: &str = r#"# For `farshore plan --site FILE`. These values are assumptions; replace them with yours.
 [data]
 size = "10T"        # files of one full backup
 stored = 0.6        # fraction that remains after deduplication and compression
@@ -176,7 +176,7 @@ const NODES_MAX: usize = 1_000;
 
 impl Site {
     /// The number of regions of each provider, in order of first appearance.
-    pub fn providers(&self) -> Vec<usize> {
+    pub(crate) fn providers(&self) -> Vec<usize> {
         let mut providers: Vec<(&str, usize)> = Vec::new();
         for provider in self.regions.iter().map(|region| region.name.provider()) {
             match providers.iter_mut().find(|(name, _)| *name == provider) {
@@ -237,7 +237,7 @@ impl Site {
     }
 
     /// Takes the nodes, the stored size and the highest link price from a cluster.
-    pub fn of(&mut self, topology: &Topology, stored: u64, upkeep: &Upkeep) {
+    pub(crate) fn of(&mut self, topology: &Topology, stored: u64, upkeep: &Upkeep) {
         let mut regions: Vec<Place> = Vec::new();
         for node in topology.nodes.iter().filter(|node| node.takes_shards()) {
             match regions.iter_mut().find(|place| place.name == node.region) {
@@ -276,13 +276,13 @@ impl Site {
     }
 
     /// The prices per byte.
-    pub fn prices(&self) -> farshore_core::reliability::economy::Prices {
+    pub(crate) fn prices(&self) -> farshore_core::reliability::economy::Prices {
         let PricesGb { store, egress } = self.prices;
         farshore_core::reliability::economy::Prices { store: store / GB, egress: egress / GB }
     }
 
     /// Bytes in the repository at full retention, before erasure coding.
-    pub fn kept(&self) -> f64 {
+    pub(crate) fn kept(&self) -> f64 {
         let days = self.backup.keep / 86_400.0;
         self.data.size * self.data.stored * (1.0 + self.data.changed * days)
     }

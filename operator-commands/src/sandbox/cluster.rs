@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The size and timing of a new development cluster.
-pub struct Shape {
+pub(crate) struct Shape {
     /// Number of regions.
     pub regions: u8,
     /// Number of nodes in each region.
@@ -28,7 +28,7 @@ pub struct Shape {
 }
 
 /// A running development cluster.
-pub struct DevCluster {
+pub(crate) struct DevCluster {
     /// The cluster's directory.
     pub dir: PathBuf,
     /// One process for each node, in a fixed order.
@@ -43,7 +43,7 @@ const READY: Duration = Duration::from_secs(60);
 
 impl DevCluster {
     /// Starts a new cluster in `dir`, or resumes the one that is there.
-    pub async fn start(dir: &Path, shape: &Shape) -> Result<Self, Exit> {
+    pub(crate) async fn start(dir: &Path, shape: &Shape) -> Result<Self, Exit> {
         if dir.join(directory::UP_FILE).exists() {
             return Err(Exit::failure(format!("{} belongs to `farshore up`; choose another", dir.display())));
         }
@@ -67,13 +67,13 @@ impl DevCluster {
     }
 
     /// Path of the operator's profile.
-    pub fn profile_path(&self) -> PathBuf {
+    pub(crate) fn profile_path(&self) -> PathBuf {
         self.dir.join("profile.toml")
     }
 
     /// Connects as the operator. If that fails because a node did not start, returns the node's
     /// error.
-    pub async fn client(&mut self) -> Result<Client, Exit> {
+    pub(crate) async fn client(&mut self) -> Result<Client, Exit> {
         let path = self.profile_path();
         let profile = Profile::parse(&read(&path)?);
         let profile = profile.map_err(|e| Exit::failure(format!("{}: {e}", path.display())))?;
@@ -101,7 +101,7 @@ impl DevCluster {
     }
 
     /// Waits until every running node is known and up, and writes `cluster.json` and `env`.
-    pub async fn ready(&mut self, client: &Client) -> Result<ClusterStatus, Exit> {
+    pub(crate) async fn ready(&mut self, client: &Client) -> Result<ClusterStatus, Exit> {
         let deadline = Instant::now() + READY;
         loop {
             if let Some(ended) = self.failed_start() {
@@ -124,24 +124,24 @@ impl DevCluster {
     }
 
     /// Returns the name and exit status of a node that has exited and was not reported yet.
-    pub fn ended(&mut self) -> Option<(String, ExitStatus)> {
+    pub(crate) fn ended(&mut self) -> Option<(String, ExitStatus)> {
         self.children.iter_mut().find_map(|c| c.ended().map(|how| (c.name.clone(), how)))
     }
 
     /// Indexes of the nodes of a region.
-    pub fn of_region(&self, region: &str) -> Vec<usize> {
+    pub(crate) fn of_region(&self, region: &str) -> Vec<usize> {
         (0..self.nodes.len()).filter(|&i| self.nodes[i].region == region).collect()
     }
 
     /// The distinct regions, in order.
-    pub fn regions(&self) -> Vec<String> {
+    pub(crate) fn regions(&self) -> Vec<String> {
         let mut regions: Vec<String> = self.nodes.iter().map(|n| n.region.clone()).collect();
         regions.dedup();
         regions
     }
 
     /// Wipes a stopped node's disk. Its Raft log and vote are gone, so it also gets a new identity.
-    pub fn replace_disk(&mut self, at: usize) -> Result<(), Exit> {
+    pub(crate) fn replace_disk(&mut self, at: usize) -> Result<(), Exit> {
         let data = node_dir(&self.dir, &self.nodes[at].name).join("data");
         fs::remove_dir_all(&data)
             .map_err(|e| Exit::failure(format!("cannot remove {}: {e}", data.display())))?;
@@ -150,7 +150,7 @@ impl DevCluster {
     }
 
     /// Shuts all nodes down gracefully.
-    pub async fn stop(self) {
+    pub(crate) async fn stop(self) {
         stop_all(self.children).await;
     }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// The size of a tree.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct TreeSize {
+pub(crate) struct TreeSize {
     /// Regular files.
     pub files: u64,
     /// Bytes in regular files.
@@ -64,7 +64,7 @@ impl Rng {
 
 /// Writes a tree of a few hundred files: text and noise, small and large, links, odd modes, old
 /// times, odd names.
-pub fn generate(root: &Path) -> Result<(), Exit> {
+pub(crate) fn generate(root: &Path) -> Result<(), Exit> {
     let mut rng = Rng(0x00fa_25b0_7e5e_ed01);
     for dir in 0..12 {
         let dir = root.join(format!("folder-{dir:02}")).join(if dir % 3 == 0 { "deep/er" } else { "docs" });
@@ -87,13 +87,13 @@ pub fn generate(root: &Path) -> Result<(), Exit> {
 }
 
 /// Writes a file that no snapshot has yet.
-pub fn add_something(root: &Path) -> Result<(), Exit> {
+pub(crate) fn add_something(root: &Path) -> Result<(), Exit> {
     let mut rng = Rng(0x0ed1_7000_0000_0001);
     put(&root.join("written while a region was down.txt"), &rng.text(200_000), 0o644, 1_750_000_000)
 }
 
 /// Writes `bytes` in files of up to 1 MiB, half text and half random. Cancellable between files.
-pub async fn grow(root: &Path, bytes: u64) -> Result<(), Exit> {
+pub(crate) async fn grow(root: &Path, bytes: u64) -> Result<(), Exit> {
     let mut rng = Rng(0x00fa_25b0_7e5e_ed02);
     let dirs: Vec<PathBuf> = (0..40).map(|dir| root.join(format!("folder-{dir:02}"))).collect();
     for dir in &dirs {
@@ -117,12 +117,12 @@ pub async fn grow(root: &Path, bytes: u64) -> Result<(), Exit> {
 
 /// Waits until new files are old enough for a backup to trust their timestamps. Otherwise the next
 /// backup reads them again.
-pub async fn settle() {
+pub(crate) async fn settle() {
     tokio::time::sleep(Duration::from_millis(2_100)).await;
 }
 
 /// Copies directories, symlinks and file contents. Cancellable between blocks.
-pub async fn copy(from: &Path, to: &Path) -> Result<(), Exit> {
+pub(crate) async fn copy(from: &Path, to: &Path) -> Result<(), Exit> {
     let found = walk(from)?;
     fs::create_dir(to).map_err(failed("create", to))?;
     let mut piece = vec![0u8; 1 << 18];
@@ -157,7 +157,7 @@ async fn copy_file(source: &Path, target: &Path, piece: &mut [u8]) -> Result<(),
 }
 
 /// Overwrites the start of every `nth` non-empty file, changing at most one in `nth` bytes overall.
-pub fn change(root: &Path, nth: usize) -> Result<(), Exit> {
+pub(crate) fn change(root: &Path, nth: usize) -> Result<(), Exit> {
     let mut rng = Rng(0x0ed1_7000_0000_0002);
     let files = files(root)?;
     let mut left = files.iter().map(|(_, len)| len).sum::<u64>() / nth as u64;
@@ -183,13 +183,13 @@ fn put(path: &Path, bytes: &[u8], mode: u32, mtime: i64) -> Result<(), Exit> {
 }
 
 /// Counts what is in a tree, without following links.
-pub fn measure(root: &Path) -> Result<TreeSize, Exit> {
+pub(crate) fn measure(root: &Path) -> Result<TreeSize, Exit> {
     let files = files(root)?;
     Ok(TreeSize { files: files.len() as u64, bytes: files.iter().map(|(_, len)| len).sum() })
 }
 
 /// The regular files of a tree with their sizes, sorted by path.
-pub fn files(root: &Path) -> Result<Vec<(PathBuf, u64)>, Exit> {
+pub(crate) fn files(root: &Path) -> Result<Vec<(PathBuf, u64)>, Exit> {
     let mut files = Vec::new();
     for (name, stat) in walk(root)? {
         if FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile {
@@ -201,7 +201,7 @@ pub fn files(root: &Path) -> Result<Vec<(PathBuf, u64)>, Exit> {
 
 /// Every difference between two trees: kind, contents, mode, owner, time in nanoseconds, link
 /// target, which names are hard links of each other. At most `limit` lines.
-pub fn differences(wanted: &Path, found: &Path, limit: usize) -> Result<Vec<String>, Exit> {
+pub(crate) fn differences(wanted: &Path, found: &Path, limit: usize) -> Result<Vec<String>, Exit> {
     let a = walk(wanted)?;
     let b = walk(found)?;
     let links_a = link_groups(&a);

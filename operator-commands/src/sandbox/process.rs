@@ -11,7 +11,7 @@ pub(crate) use farshore_node::cohort::STOP_WAIT;
 const STOP_POLL: Duration = Duration::from_millis(50);
 
 /// One node process and the directory it lives in.
-pub struct Child {
+pub(crate) struct Child {
     /// The node's name, which is also its directory's.
     pub name: String,
     /// Holds `node.toml`, keys, `log` and `data/`.
@@ -21,14 +21,14 @@ pub struct Child {
 
 impl Child {
     /// A node that is not running yet.
-    pub fn new(name: &str, dir: &Path) -> Self {
+    pub(crate) fn new(name: &str, dir: &Path) -> Self {
         Child { name: name.into(), dir: dir.into(), process: None }
     }
 
     /// Starts the process; its output goes to `log` in its directory.
     ///
     /// Must be called on the main thread: the child ends with the thread that started it.
-    pub fn start(&mut self) -> Result<(), Exit> {
+    pub(crate) fn start(&mut self) -> Result<(), Exit> {
         let program =
             std::env::current_exe().map_err(|e| Exit::failure(format!("cannot find this program: {e}")))?;
         // An upgrade unlinks the running program, and a node may have to be restarted after it.
@@ -51,12 +51,12 @@ impl Child {
     }
 
     /// Process id while it runs.
-    pub fn pid(&self) -> Option<u32> {
+    pub(crate) fn pid(&self) -> Option<u32> {
         self.process.as_ref().map(std::process::Child::id)
     }
 
     /// The exit status, if the process has exited. It is returned only once.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
+    pub(crate) fn ended(&mut self) -> Option<ExitStatus> {
         // `try_wait` cannot fail for our own child that has not been reaped.
         let status = self.process.as_mut()?.try_wait().ok()??;
         self.process = None;
@@ -64,12 +64,12 @@ impl Child {
     }
 
     /// Whether the process is running.
-    pub fn running(&self) -> bool {
+    pub(crate) fn running(&self) -> bool {
         self.process.is_some()
     }
 
     /// Sends SIGKILL, which simulates a crash.
-    pub fn kill(&mut self) {
+    pub(crate) fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             // Both fail only if the process is gone already.
             let _ = process.kill();
@@ -78,7 +78,7 @@ impl Child {
     }
 
     /// Sends SIGTERM for a graceful shutdown.
-    pub fn terminate(&mut self) {
+    fn terminate(&mut self) {
         if let Some(pid) = self.pid().and_then(|pid| rustix::process::Pid::from_raw(pid as i32)) {
             let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
         }
@@ -91,13 +91,13 @@ impl Child {
     }
 
     /// The last line of the node's log, which usually says why it exited.
-    pub fn last_log_line(&self) -> String {
+    pub(crate) fn last_log_line(&self) -> String {
         self.log_tail().lines().rfind(|line| !line.trim().is_empty()).unwrap_or("its log is empty").to_owned()
     }
 }
 
 /// Shuts the nodes down gracefully. Those that take too long are killed.
-pub async fn stop_all(mut children: Vec<Child>) {
+pub(crate) async fn stop_all(mut children: Vec<Child>) {
     children.iter_mut().for_each(Child::terminate);
     let deadline = Instant::now() + STOP_WAIT;
     while Instant::now() < deadline && !children.is_empty() {

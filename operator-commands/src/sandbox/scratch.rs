@@ -12,7 +12,7 @@ const REMOVALS: usize = 10;
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// A private directory for one run.
-pub struct Scratch {
+pub(crate) struct Scratch {
     /// The canonical path.
     pub path: PathBuf,
     /// Whether the directory is removed on drop. One that the user named is kept.
@@ -22,7 +22,7 @@ pub struct Scratch {
 
 impl Scratch {
     /// Creates the directory for a command: `dir` if given, otherwise a temporary one.
-    pub fn new(verb: &str, dir: Option<PathBuf>) -> Result<Self, Exit> {
+    pub(crate) fn new(verb: &str, dir: Option<PathBuf>) -> Result<Self, Exit> {
         let temporary = dir.is_none();
         let path = dir
             .unwrap_or_else(|| std::env::temp_dir().join(format!("farshore-{verb}-{}", std::process::id())));
@@ -40,7 +40,7 @@ impl Scratch {
     }
 
     /// Keeps a temporary directory, for debugging.
-    pub fn keep(&self) -> &Path {
+    pub(crate) fn keep(&self) -> &Path {
         self.kept.set(true);
         &self.path
     }

@@ -45,7 +45,7 @@ pub(super) struct Call {
 }
 
 impl Call {
-    pub fn new(at: At, peers: Arc<Peers>, stores: Arc<Stores>) -> Self {
+    pub(crate) fn new(at: At, peers: Arc<Peers>, stores: Arc<Stores>) -> Self {
         let call = Call {
             at,
             number: AtomicU64::new(0),
@@ -62,7 +62,7 @@ impl Call {
     }
 
     /// Numbers a read, to tell it from others of the same shard. A node with a disk has no use for that.
-    pub fn label<T>(&self, mut request: Request<T>) -> Request<T> {
+    pub(crate) fn label<T>(&self, mut request: Request<T>) -> Request<T> {
         if self.is_remote() != Some(false) {
             self.number.store(self.stores.calls.fetch_add(1, Relaxed) + 1, Relaxed);
             request.metadata_mut().insert(channel::CALL_HEADER, self.number.load(Relaxed).into());
@@ -71,18 +71,18 @@ impl Call {
     }
 
     /// Whether the node has a remote store, if that is known.
-    pub fn is_remote(&self) -> Option<bool> {
+    pub(crate) fn is_remote(&self) -> Option<bool> {
         let (at, is_remote) = *self.stores.is_remote.lock().expect("lock poisoned").get(&self.at.node)?;
         (at.elapsed() < KNOWN_FOR).then_some(is_remote)
     }
 
     /// Records that this many bytes have been transferred in all.
-    pub fn count(&self, bytes: u64) {
+    pub(crate) fn count(&self, bytes: u64) {
         self.tracker.add(bytes.saturating_sub(self.counted.fetch_max(bytes, Relaxed)));
     }
 
     /// Waits for the next reply for `limit_ms`, and for as long as the node's store is busy.
-    pub async fn within<T>(
+    pub(crate) async fn within<T>(
         &self,
         limit_ms: u64,
         reply: impl Future<Output = Result<T, Status>>,
@@ -91,14 +91,18 @@ impl Call {
     }
 
     /// Like [`Self::within`], for any step.
-    pub async fn wait<T>(&self, limit_ms: u64, step: impl Future<Output = T>) -> Result<T, ShardError> {
+    pub(crate) async fn wait<T>(
+        &self,
+        limit_ms: u64,
+        step: impl Future<Output = T>,
+    ) -> Result<T, ShardError> {
         let deadline = Instant::now() + Duration::from_millis(limit_ms);
         let stalled = || self.at.error(ApiError::Unreachable(format!("no progress for {limit_ms} ms")));
         self.until(&move || deadline, step).await.ok_or_else(stalled)
     }
 
     /// Like [`Self::wait`], with a deadline that moves.
-    pub async fn until<T>(
+    pub(crate) async fn until<T>(
         &self,
         deadline: &(dyn Fn() -> Instant + Sync),
         step: impl Future<Output = T>,

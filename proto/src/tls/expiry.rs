@@ -66,7 +66,7 @@ fn validity_ms(certificate: &CertificateDer<'_>) -> Result<RangeInclusive<u64>, 
 pub(super) struct ExpiringClients(Mutex<BTreeMap<String, (u64, u64)>>);
 
 impl ExpiringClients {
-    pub fn note(&self, name: &str, certificate: &CertificateDer<'_>, now_ms: u64) {
+    pub(crate) fn note(&self, name: &str, certificate: &CertificateDer<'_>, now_ms: u64) {
         let Ok(validity) = validity_ms(certificate) else { return };
         let mut clients = self.0.lock().expect("lock poisoned");
         clients.remove(name);
@@ -77,7 +77,7 @@ impl ExpiringClients {
         }
     }
 
-    pub fn list(&self, now_ms: u64) -> BTreeMap<String, u64> {
+    pub(crate) fn list(&self, now_ms: u64) -> BTreeMap<String, u64> {
         let mut clients = self.0.lock().expect("lock poisoned");
         clients.retain(|_, (seen_ms, _)| now_ms.abs_diff(*seen_ms) < CLIENT_CERTIFICATE_REPORTED_MS);
         clients.iter().map(|(name, (_, ends_ms))| (name.clone(), *ends_ms)).collect()

@@ -38,7 +38,7 @@ impl Cause {
         WORDS.into_iter().map(|(cause, ..)| cause)
     }
 
-    pub fn named(word: &str) -> Option<Self> {
+    pub(crate) fn named(word: &str) -> Option<Self> {
         Self::all().find(|cause| cause.word() == word)
     }
 

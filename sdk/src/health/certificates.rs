@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 const RENEW: &str = "renew all certificates where the CA key is: farshore cluster renew";
 
 /// A certificate that ends with its CA's is renewed with it, and gets no warning of its own.
-pub fn check(status: &ClusterStatus, details: &StatusDetails, now_ms: u64) -> Vec<Finding> {
+pub(crate) fn check(status: &ClusterStatus, details: &StatusDetails, now_ms: u64) -> Vec<Finding> {
     let facts = || details.facts.values();
     let authority_ms = facts().filter_map(|facts| facts.authority_ends_ms).min();
     let nodes = status.nodes.iter().filter_map(|known| {

@@ -5,7 +5,7 @@ use farshore_client::api::{ClusterStatus, NodeFacts, StatusDetails};
 use farshore_core::units::Bytes;
 
 /// The facts about the whole cluster. Every replica reports them, and the leader's are the newest.
-pub fn of_cluster<'a>(status: &ClusterStatus, details: &'a StatusDetails) -> Option<&'a NodeFacts> {
+pub(crate) fn of_cluster<'a>(status: &ClusterStatus, details: &'a StatusDetails) -> Option<&'a NodeFacts> {
     details.facts.get(&status.answering)
 }
 

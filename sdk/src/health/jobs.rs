@@ -23,7 +23,7 @@ fn subject(job: &LateJob, machine: &Machine) -> Subject {
     Subject::job(machine.job_name(&job.job), &job.repo)
 }
 
-pub fn late(job: &LateJob, machine: &Machine) -> Finding {
+pub(crate) fn late(job: &LateJob, machine: &Machine) -> Finding {
     let failed = job.failed.filter(|code| is_failure(*code));
     let failed =
         failed.map(|code| format!("; its last run failed with exit code {code}")).unwrap_or_default();
@@ -40,7 +40,7 @@ pub(crate) fn forgotten(ForgottenBackup { repo, snapshot, .. }: &ForgottenBackup
 }
 
 /// The finding of a last run that failed or was incomplete.
-pub fn last_run(job: &LateJob, machine: &Machine) -> Option<Finding> {
+pub(crate) fn last_run(job: &LateJob, machine: &Machine) -> Option<Finding> {
     let subject = subject(job, machine);
     let code = job.failed?;
     let (health, what) = match is_failure(code) {

@@ -50,7 +50,7 @@ pub struct StoreInfo {
 }
 
 impl StoreInfo {
-    pub fn may_be_away(&self) -> bool {
+    pub(crate) fn may_be_away(&self) -> bool {
         self.away.is_some_and(|away| self.unseen.is_none_or(|unseen| unseen <= away))
     }
 }
@@ -84,7 +84,7 @@ impl Machine {
     }
 
     /// The command that changes the stores by these arguments.
-    pub fn change_command(&self, arguments: &str) -> String {
+    pub(crate) fn change_command(&self, arguments: &str) -> String {
         let (before, verb) = if self.is_on_demand { ("", "setup") } else { (" after stopping `up`", "up") };
         format!("{before}: farshore {verb} {arguments}{}", self.dir_flag)
     }

@@ -64,6 +64,6 @@ pub fn describe_locks(stores: &[Option<&NodeFacts>]) -> Option<String> {
     Some(format!("locked for {period}, {end}"))
 }
 
-pub fn date(ms: u64) -> String {
+pub(crate) fn date(ms: u64) -> String {
     format!("{} UTC", date_time((ms / 1_000) as i64, ' '))
 }

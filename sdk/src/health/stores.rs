@@ -281,7 +281,7 @@ impl StoreStatus<'_> {
         self.nodes.iter().filter_map(|node| self.report.facts(node))
     }
 
-    pub fn outage(&self) -> Option<Code> {
+    pub(crate) fn outage(&self) -> Option<Code> {
         let is_silent =
             |node: &&NodeStatus| !self.report.status().stale && node.silent_ms > HEARTBEAT_OVERDUE_MS;
         let never_started = self.nodes.is_empty() && self.info.error.is_some();

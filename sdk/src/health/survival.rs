@@ -47,13 +47,13 @@ impl Survival<'_> {
     }
 
     /// The provider and region parts of the policies, where that loss alone ends the quorum.
-    pub fn unmet_domains(&self) -> BTreeSet<Policy> {
+    pub(crate) fn unmet_domains(&self) -> BTreeSet<Policy> {
         let domains = self.details.policies.iter().map(Policy::whole_domains);
         domains.filter(|goal| goal.names_domains() && !self.voters_survive(goal)).collect()
     }
 
     /// Advice on how to make the quorum survive this goal.
-    pub fn remedy(&self, goal: &Policy) -> String {
+    pub(crate) fn remedy(&self, goal: &Policy) -> String {
         let nodes: Vec<NodeRecord> = self.status.nodes.iter().map(|n| n.node.clone()).collect();
         if can_keep_quorum(goal, &nodes) {
             return "wait a minute for the voters to be reassigned; if this persists, two repositories' \

@@ -119,7 +119,7 @@ pub fn dir_flag(dir: &Path) -> String {
 }
 
 /// The error for a cluster of `up` on this machine, if that does not run.
-pub fn stopped(profile: Option<&Path>) -> Option<Error> {
+pub(crate) fn stopped(profile: Option<&Path>) -> Option<Error> {
     let dir = up(profile).filter(|dir| !on_demand::is_running(dir) && dir.join("lock").exists())?;
     let message =
         format!("the cluster on this machine is not running; start it with: farshore up{}", dir_flag(&dir));

@@ -48,13 +48,13 @@ pub(crate) async fn prepare_in(path: &Path, env: &Environment) -> Result<Prepare
 
 impl Prepared {
     /// The name under which the node claims its bucket.
-    pub fn owner(&self) -> Result<String, Error> {
+    pub(crate) fn owner(&self) -> Result<String, Error> {
         let owner = farshore_node::run::owner(&self.config, &self.credentials, self.host.clock.clone());
         Ok(owner.map_err(Error::failure)?.to_string())
     }
 
     /// Puts the node's shards in a bucket.
-    pub fn mount(&mut self, bucket: Arc<dyn Disk>) {
+    pub(crate) fn mount(&mut self, bucket: Arc<dyn Disk>) {
         self.host.disk = Arc::new(Mount::new(self.host.disk.clone(), bucket, SHARDS_DIR, TEMP_DIR));
     }
 }
@@ -77,7 +77,7 @@ pub fn read_config(path: &Path) -> Result<Config, Error> {
 }
 
 /// Connects to the `[store]` of a `node.toml`, without claiming it.
-pub async fn open_store(path: &Path, env: &Environment) -> Result<Option<BucketDisk>, Error> {
+pub(crate) async fn open_store(path: &Path, env: &Environment) -> Result<Option<BucketDisk>, Error> {
     let Some(remote) = read_config(path)?.store else { return Ok(None) };
     BucketDisk::connect(&remote, env).await.map(Some).map_err(Error::failure)
 }

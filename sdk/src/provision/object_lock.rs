@@ -17,7 +17,7 @@ pub(crate) const DEFAULT_RETENTION: &str = "its default retention keeps deleted 
     ends; remove the setting, and use lock=30d for protection";
 
 /// Tests a bucket that is to lock its shards, which takes a few seconds. Returns warnings.
-pub async fn prove(bucket: &VersionedBucket) -> Result<Vec<String>, Error> {
+pub(crate) async fn prove(bucket: &VersionedBucket) -> Result<Vec<String>, Error> {
     let Some(period) = bucket.active_period() else { return Ok(Vec::from_iter(keeps_garbage(bucket).await)) };
     let mut warnings = bucket.prove_locks().await.map_err(|why| {
         Error::failure(format!(

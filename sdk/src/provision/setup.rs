@@ -106,7 +106,7 @@ pub fn write_profile(
 
 /// The endpoints of a profile. Clients try them in order and wait out a timeout on each unreachable
 /// one.
-pub fn endpoints(nodes: &[NewNode]) -> Vec<String> {
+pub(crate) fn endpoints(nodes: &[NewNode]) -> Vec<String> {
     interleave_regions(nodes).into_iter().map(|at| nodes[at].advertise.clone()).collect()
 }
 
@@ -178,7 +178,7 @@ fn initial_voters(nodes: &[NewNode]) -> Vec<usize> {
 }
 
 /// The `node.toml` of a node.
-pub fn configuration(
+pub(crate) fn configuration(
     cluster: ClusterId,
     node: &NewNode,
     nodes: &[NewNode],
@@ -190,13 +190,6 @@ pub fn configuration(
     let mut config = NodeConfig::new(cluster, node, &(layout.data_dir)(&node.name), &peers);
     config.set_key_dir(&(layout.config_dir)(&node.name));
     format!("{config}\n{}", layout.extra)
-}
-
-/// The last top-level key of a `node.toml`, and its `[store]` table.
-pub fn storage_settings(storage: &Storage) -> String {
-    let mut config = NodeConfig::default();
-    config.set_storage(storage);
-    config.to_string()
 }
 
 /// Ten years from now, but from the year 2000 on. If the clock is ahead, the certificate must still

@@ -20,7 +20,7 @@ pub async fn open(store: &Store, at_ms: Option<u64>) -> Result<PastStore, Error>
 }
 
 /// Refuses stores without any versions, and a time that is still to come.
-pub fn check(stores: &[PastStore], at_ms: Option<u64>) -> Result<(), Error> {
+pub(crate) fn check(stores: &[PastStore], at_ms: Option<u64>) -> Result<(), Error> {
     if !stores.iter().any(PastStore::is_versioned) {
         return Err(Error::failure(
             "none of these stores is an S3 bucket with versions, so only their current state can be read",
@@ -72,7 +72,7 @@ pub(super) fn too_early() -> Error {
 }
 
 /// Warns if one of the stores has shards that only `--as-of` can see.
-pub async fn suggest(stores: &[Store]) {
+pub(crate) async fn suggest(stores: &[Store]) {
     for store in stores {
         if let Ok(Some(bucket)) = store.versioned().await
             && has_older_shards(&bucket).await

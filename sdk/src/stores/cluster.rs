@@ -65,7 +65,7 @@ impl StoredCluster {
     }
 
     /// Like [`StoredCluster::open`], for stores as of some time.
-    pub async fn open_as_of(stores: &[PastStore], history: Option<String>) -> Result<Self, Error> {
+    pub(crate) async fn open_as_of(stores: &[PastStore], history: Option<String>) -> Result<Self, Error> {
         Self::load_as_of(Loader::new(activity::report), stores, history).await
     }
 
@@ -142,7 +142,7 @@ impl StoredCluster {
     }
 
     /// If some packs cannot be read: how many, and a sentence on the stores that are needed.
-    pub fn shortfall(&self, repo: Option<RepoId>) -> Result<Option<(Shortfall, String)>, Error> {
+    pub(crate) fn shortfall(&self, repo: Option<RepoId>) -> Result<Option<(Shortfall, String)>, Error> {
         let found = self.offline.shortfall(repo, |node| self.store_of(node)).map_err(Error::failure)?;
         let candidates = Vec::from_iter(found.candidates.iter().map(String::as_str)).join(", ");
         let remedy = match found.needed {
@@ -194,7 +194,7 @@ impl StoredCluster {
     }
 
     /// The first few repositories, for a user who has to remember a name.
-    pub fn repositories(&self) -> Vec<String> {
+    pub(crate) fn repositories(&self) -> Vec<String> {
         let repos = self.offline.view.repos(None, 20).map(|page| page.rows).unwrap_or_default();
         repos.iter().map(|repo| repo.name.to_string()).collect()
     }

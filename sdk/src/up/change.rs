@@ -55,7 +55,7 @@ impl State {
 
     /// Marks the stores of `remove` as leaving, and updates those that are given again. Returns
     /// the new ones.
-    pub fn merge(
+    pub(crate) fn merge(
         &mut self,
         given: Vec<(Region, Store)>,
         remove: &[Region],
@@ -170,7 +170,7 @@ impl State {
     /// Adds a witness if the stores are in two failure domains. A node stops if it finds a foreign
     /// store, so one of them could take the majority of the voters with it. A single store with
     /// two nodes needs one as well, or the store that it replaces could not give up the third vote.
-    pub fn add_witness_if_needed(&mut self) -> Result<(), Error> {
+    pub(crate) fn add_witness_if_needed(&mut self) -> Result<(), Error> {
         let providers: BTreeSet<&str> = self.staying().map(|member| member.label.provider()).collect();
         let regions: BTreeSet<&Region> = self.staying().map(|member| &member.label).collect();
         let lacks_voter = self.stores.iter().any(|member| member.leaving)

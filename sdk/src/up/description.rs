@@ -74,7 +74,7 @@ impl Description {
     }
 
     /// Adds the settings that `state` lacks. `advertise` may no longer lead to this machine, and is left out.
-    pub fn fill(&self, state: &mut State) {
+    pub(crate) fn fill(&self, state: &mut State) {
         for (own, recorded) in [
             (&mut state.machine, &self.machine),
             (&mut state.limit_upload, &self.limit_upload),
@@ -86,7 +86,11 @@ impl Description {
     }
 
     /// The options of the store that holds `own`. This copy may be newer, if that store was away.
-    pub fn options_of<'a>(&'a self, label: &Region, own: Option<&'a Description>) -> Option<&'a Options> {
+    pub(crate) fn options_of<'a>(
+        &'a self,
+        label: &Region,
+        own: Option<&'a Description>,
+    ) -> Option<&'a Options> {
         let own = own.and_then(|own| own.stores.first());
         let label = own.map_or(label, |(label, _)| label);
         match Vec::from_iter(self.stores.iter().filter(|(other, _)| other == label))[..] {

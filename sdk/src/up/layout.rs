@@ -25,7 +25,7 @@ const CAPACITY_BYTES: u64 = 100 << 40;
 pub const CLUSTER_FILES: [&str; 3] = ["pki", "nodes", "profile.toml"];
 
 /// Checks that the state gives valid node configurations.
-pub fn check(dir: &Path, state: &State) -> Result<(), Error> {
+pub(crate) fn check(dir: &Path, state: &State) -> Result<(), Error> {
     let place = |name: &Name| node_dir(dir, name);
     for (node, store) in new_nodes(state)?.into_iter().zip(stores_of_nodes(state)) {
         let layout = Layout { config_dir: &place, data_dir: &place, extra: &settings(state, store)? };
@@ -98,7 +98,7 @@ fn issue_keys(
 }
 
 /// A node's data directory.
-pub fn data_dir(dir: &Path, name: &Name) -> PathBuf {
+pub(crate) fn data_dir(dir: &Path, name: &Name) -> PathBuf {
     node_dir(dir, name).join("data")
 }
 
@@ -108,7 +108,7 @@ pub fn clear_node_dir(dir: &Path, name: &Name) -> Result<(), Error> {
 }
 
 /// Gives a node an empty data directory, and keeps its keys and shards.
-pub fn reset_data_dir(dir: &Path, member: Option<&Member>, node: &Node) -> Result<(), Error> {
+pub(crate) fn reset_data_dir(dir: &Path, member: Option<&Member>, node: &Node) -> Result<(), Error> {
     remove_tree(&data_dir(dir, &node.name))?;
     member.map_or(Ok(()), |member| link_shards(dir, member, node))
 }
@@ -182,7 +182,7 @@ fn link(data: &Path, target: &Path) -> Result<(), Error> {
 }
 
 /// The nodes, in the order of [`State::nodes`].
-pub fn new_nodes(state: &State) -> Result<Vec<NewNode>, Error> {
+pub(crate) fn new_nodes(state: &State) -> Result<Vec<NewNode>, Error> {
     let (listen, host) = match state.advertise.as_deref() {
         None => ("127.0.0.1", "127.0.0.1"),
         Some(host) => ("[::]", host),

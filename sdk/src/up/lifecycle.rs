@@ -106,7 +106,7 @@ fn pending_level<L: Launcher>(supervisor: &Supervisor<L>, status: &ClusterStatus
 }
 
 /// Waits a limited time until the cluster has reached a feature level.
-pub async fn await_level(client: &Client, level: u32) -> Result<()> {
+pub(crate) async fn await_level(client: &Client, level: u32) -> Result<()> {
     let levelled = async {
         while client.status().await.is_ok_and(|status| status.feature_level < level) {
             tokio::time::sleep(POLL).await;

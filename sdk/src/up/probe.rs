@@ -21,7 +21,7 @@ use std::time::Duration;
 const DIRECTORY_WAIT: Duration = Duration::from_secs(60);
 
 /// Lists each store and returns the node directories that it has. Writes nothing.
-pub async fn inspect(stores: &[(Region, Store)]) -> Result<Vec<Vec<NodeDir>>, Error> {
+pub(crate) async fn inspect(stores: &[(Region, Store)]) -> Result<Vec<Vec<NodeDir>>, Error> {
     let inspected = stores.iter().map(|(_, store)| nodes_of_writable(store));
     all_or_every_failure(stores, join_all(inspected).await)
 }

@@ -9,7 +9,7 @@ use farshore_core::topology::Region;
 use std::collections::BTreeMap;
 
 /// Replaces the links to [`Upkeep::ANY_READER`] of this machine's stores. Other budgets stay.
-pub async fn publish(state: &State, client: &Client) -> Result<(), Error> {
+pub(crate) async fn publish(state: &State, client: &Client) -> Result<(), Error> {
     let operator = client.operator()?;
     let to = Upkeep::ANY_READER.parse::<Region>().map_err(Error::failure)?;
     let prices: BTreeMap<&Region, u64> =

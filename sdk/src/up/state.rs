@@ -113,7 +113,7 @@ impl State {
     }
 
     /// The same settings, without stores and nodes.
-    pub fn settings_only(&self) -> Self {
+    pub(crate) fn settings_only(&self) -> Self {
         State { recovery: None, preloaded: None, witness: None, stores: Vec::new(), ..self.clone() }
     }
 
@@ -140,7 +140,7 @@ impl State {
     }
 
     /// Writes `up.toml` atomically.
-    pub fn save(&self, dir: &Path) -> Result<(), Error> {
+    pub(crate) fn save(&self, dir: &Path) -> Result<(), Error> {
         let text = toml::to_string(self).map_err(Error::failure)?;
         files::update(&dir.join(UP_FILE), &format!("# Written by `farshore up`.\n{text}"), true)
     }
@@ -173,7 +173,7 @@ impl State {
     }
 
     /// Every node, in the order of [`State::nodes`].
-    pub fn nodes_mut(&mut self) -> impl Iterator<Item = &mut Node> {
+    pub(crate) fn nodes_mut(&mut self) -> impl Iterator<Item = &mut Node> {
         self.stores.iter_mut().flat_map(|member| &mut member.nodes).chain(&mut self.witness)
     }
 }

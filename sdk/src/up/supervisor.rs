@@ -45,7 +45,7 @@ pub struct LocalNode {
 }
 
 /// The variables of a node: the credentials of its own store, and of no other.
-pub fn environment_of(store: Option<&Store>) -> Result<Environment, Error> {
+pub(crate) fn environment_of(store: Option<&Store>) -> Result<Environment, Error> {
     let is_provider = |name: &String| {
         farshore_bucket::rclone::is_variable(name)
             || Provider::ALL.iter().any(|p| name.starts_with(p.variable_prefix()))

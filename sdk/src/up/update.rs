@@ -116,7 +116,7 @@ async fn shards_in(member: &Member, store: &Store) -> Result<BTreeSet<(String, O
 
 /// Tests each store that is now reached differently than in `saved`. The variables of this shell may
 /// be meant for another store, so the saved ones stay if they fail.
-pub async fn confirm(dir: &Path, saved: &[Member], state: &mut State) -> Result<(), Error> {
+pub(crate) async fn confirm(dir: &Path, saved: &[Member], state: &mut State) -> Result<(), Error> {
     for (Member { store: old, label, .. }, member) in saved.iter().zip(&mut state.stores) {
         let new = member.store.clone();
         if new.is_reached_like(old) {

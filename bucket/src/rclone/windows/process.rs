@@ -15,21 +15,21 @@ pub(super) struct Process {
 }
 
 impl Process {
-    pub async fn start(_: &str, _: &Environment) -> io::Result<Self> {
+    pub(crate) async fn start(_: &str, _: &Environment) -> io::Result<Self> {
         Err(io::Error::other(
             "rclone: is not available on Windows; give the directory of `rclone mount` or of a copy",
         ))
     }
-    pub async fn last_words(&self) -> String {
+    pub(crate) async fn last_words(&self) -> String {
         match self.never {}
     }
-    pub fn is_running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         match self.never {}
     }
-    pub fn dir(&self) -> &Path {
+    pub(crate) fn dir(&self) -> &Path {
         match self.never {}
     }
-    pub fn request(&self, _: Method, _: &str) -> RequestBuilder {
+    pub(crate) fn request(&self, _: Method, _: &str) -> RequestBuilder {
         match self.never {}
     }
 }

@@ -10,12 +10,12 @@ use std::time::Duration;
 static BARS: Mutex<Vec<(WeakProgressBar, bool)>> = Mutex::new(Vec::new());
 
 /// Whether progress is redrawn in place.
-pub fn is_live(global: &Global) -> bool {
+pub(crate) fn is_live(global: &Global) -> bool {
     std::io::stderr().is_terminal() && !global.json && !global.quiet
 }
 
 /// Creates a bar on standard error, which is hidden unless progress is live. It is redrawn at each `tick`.
-pub fn new_bar(global: &Global, style: ProgressStyle, tick: Option<Duration>) -> ProgressBar {
+pub(crate) fn new_bar(global: &Global, style: ProgressStyle, tick: Option<Duration>) -> ProgressBar {
     if !is_live(global) {
         return ProgressBar::with_draw_target(Some(0), ProgressDrawTarget::hidden()).with_style(style);
     }
@@ -32,12 +32,12 @@ fn unfinished() -> Vec<(ProgressBar, bool)> {
 }
 
 /// Whether a bar shows that the command is alive.
-pub fn is_ticking() -> bool {
+pub(crate) fn is_ticking() -> bool {
     unfinished().iter().any(|(_, ticks)| *ticks)
 }
 
 /// Hides the newest bar while `print` runs.
-pub fn suspend(print: &dyn Fn()) {
+pub(crate) fn suspend(print: &dyn Fn()) {
     match unfinished().last() {
         Some((bar, _)) => bar.suspend(print),
         None => print(),

@@ -168,14 +168,14 @@ impl Meter {
     }
 
     /// Keeps the status current while an upload stands still, or a command prints slowly.
-    pub fn tick(&self) {
+    pub(crate) fn tick(&self) {
         if self.status().pending_bytes() > 0 || self.streamed.load(Ordering::Relaxed) > 0 {
             self.update();
         }
     }
 
     /// Prints one status line, regardless of the interval and of `--quiet`.
-    pub fn print_status(&self) {
+    pub(crate) fn print_status(&self) {
         if is_for_console() {
             eprintln!("{PROGRESS_PREFIX}{}", self.status());
         } else if !self.json {

@@ -45,7 +45,7 @@ impl Status {
     /// The library does not report how much source data a pack holds.
     /// So the estimate is exact for new, incompressible data. Otherwise it is too high, by at most
     /// the capacity of the pipeline.
-    pub fn pending_bytes(&self) -> u64 {
+    pub(crate) fn pending_bytes(&self) -> u64 {
         self.upload.map_or(0, |upload| upload.read.saturating_sub(upload.stored).min(PIPELINE_BYTES))
     }
 
@@ -54,12 +54,12 @@ impl Status {
     }
 
     /// The share of the work that is finished, including its upload, from 0 to 1.
-    pub fn share_finished(&self) -> f64 {
+    pub(crate) fn share_finished(&self) -> f64 {
         share(self.finished_bytes(), self.bytes_total)
     }
 
     /// Estimated seconds until the work and its upload end; 0 while unknown.
-    pub fn seconds_left(&self) -> u64 {
+    pub(crate) fn seconds_left(&self) -> u64 {
         let at_rate_of = |done: u64, left: u64| {
             let seconds = (u128::from(self.seconds) * u128::from(left)).checked_div(done.into());
             u64::try_from(seconds.unwrap_or(0)).unwrap_or(u64::MAX)
@@ -77,7 +77,7 @@ impl Status {
 }
 
 /// `part` as a share of `total`, from 0 to 1; 0 if the total is unknown.
-pub fn share(part: u64, total: u64) -> f64 {
+pub(crate) fn share(part: u64, total: u64) -> f64 {
     if total == 0 { 0.0 } else { (part as f64 / total as f64).min(1.0) }
 }
 

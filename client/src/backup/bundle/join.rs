@@ -16,16 +16,16 @@ use tokio::sync::mpsc::{Receiver, Sender};
 /// Mean files per bundle. Changing it would defeat deduplication against existing bundles.
 const FILES_MEAN: u64 = 32;
 /// A bundle is closed at this size.
-pub const BUNDLE_BYTES_FULL: usize = 512 << 10;
+pub(crate) const BUNDLE_BYTES_FULL: usize = 512 << 10;
 /// A bundle is closed once the items held back weigh this much. A unit takes about a kilobyte.
-pub const HELD_MAX: usize = 2_048;
+pub(crate) const HELD_MAX: usize = 2_048;
 /// Entries of a chunk list that weigh as much as one item.
 const CHUNKS_PER_UNIT: usize = 32;
 /// Separates the cut hashes of bundles from those of tree nodes, whose levels are lower.
 const CUT_LEVEL: u8 = u8::MAX;
 
 /// The last step of the bundle stage.
-pub struct Join {
+pub(crate) struct Join {
     keys: RepoKeys,
     full_bytes: usize,
     open: OpenBundle,
@@ -55,7 +55,7 @@ enum Place {
 
 impl Join {
     /// No bundle is larger than `chunk_max`, except by its last file.
-    pub fn new(
+    pub(crate) fn new(
         keys: RepoKeys,
         chunk_max: usize,
         chunks: Sender<BudgetedChunk>,
@@ -66,7 +66,7 @@ impl Join {
     }
 
     /// Runs until reading ends.
-    pub async fn run(mut self, mut items: Receiver<Item<SmallFile>>, parent: &ParentFiles<'_>) {
+    pub(crate) async fn run(mut self, mut items: Receiver<Item<SmallFile>>, parent: &ParentFiles<'_>) {
         while let Some(item) = items.recv().await {
             // A bundle's files must be close together in later scans too.
             if let Item::Piece(Piece::Done(_, Entry { node: Node::Dir { .. }, .. })) = item {

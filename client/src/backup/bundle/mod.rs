@@ -32,8 +32,8 @@ mod parent_files;
 mod recent;
 mod sparse;
 
-pub use parent_files::ParentFiles;
-pub use sparse::SparseBundles;
+pub(crate) use parent_files::ParentFiles;
+pub(crate) use sparse::SparseBundles;
 
 use super::lookups::Batching;
 use super::read::{BudgetedChunk, Piece};
@@ -94,7 +94,7 @@ enum SmallFile {
 }
 
 /// The bundle stage.
-pub struct Bundle<'a> {
+pub(crate) struct Bundle<'a> {
     pub catalogue: &'a dyn CatalogueApi,
     /// The session that protects chunks found present from garbage collection.
     pub session: SessionId,
@@ -108,7 +108,7 @@ pub struct Bundle<'a> {
 
 impl Bundle<'_> {
     /// Runs until reading ends.
-    pub async fn run(self, pieces: Receiver<Piece>, out: Sender<Item<Slice>>) -> Result<()> {
+    pub(crate) async fn run(self, pieces: Receiver<Piece>, out: Sender<Item<Slice>>) -> Result<()> {
         let (selected_in, selected) = mpsc::channel(ITEMS_WAITING);
         let (checked_in, checked) = mpsc::channel(ITEMS_WAITING);
         let join = Join::new(self.keys.clone(), self.config.chunks.max as usize, self.chunks.clone(), out);

@@ -21,7 +21,7 @@ const FILES_MAX: usize = 1 << 19;
 const FILES_PER_NEW_FILE: u64 = 1_024;
 
 /// The lazily built index.
-pub struct ParentFiles<'a> {
+pub(crate) struct ParentFiles<'a> {
     ctx: &'a Context,
     parent: Option<&'a SnapshotInfo>,
     new_files: AtomicU64,
@@ -58,13 +58,13 @@ fn key(chunk: ContentChunk) -> Key {
 }
 
 impl<'a> ParentFiles<'a> {
-    pub fn new(ctx: &'a Context, parent: Option<&'a SnapshotInfo>) -> Self {
+    pub(crate) fn new(ctx: &'a Context, parent: Option<&'a SnapshotInfo>) -> Self {
         let reused = Mutex::new(Reused { files: Recent::new(), dirs: VecDeque::new() });
         ParentFiles { ctx, parent, new_files: AtomicU64::new(0), index: OnceCell::new(), reused }
     }
 
     /// Remembers the small files of a reused directory, so that a copy of one is not stored again.
-    pub fn note_reused<'e>(&self, entries: impl Iterator<Item = &'e Entry>) {
+    pub(crate) fn note_reused<'e>(&self, entries: impl Iterator<Item = &'e Entry>) {
         let mut reused = self.reused();
         for entry in entries {
             if let Node::File { content: Content::Slice(slice), .. } = &entry.node {
@@ -74,7 +74,7 @@ impl<'a> ParentFiles<'a> {
     }
 
     /// Announces a reused directory that stands for so many steps.
-    pub fn note_reused_dir(&self, steps: usize) {
+    pub(crate) fn note_reused_dir(&self, steps: usize) {
         self.reused().dirs.push_back(steps);
     }
 

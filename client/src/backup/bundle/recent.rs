@@ -12,17 +12,17 @@ const GENERATION_MAX: usize = 57_344;
 type Generation<V> = HashMap<ChunkId, V, BuildHasherDefault<IdHasher>>;
 
 /// A cache of two generations. An entry stays for at least [`GENERATION_MAX`] further insertions.
-pub struct Recent<V> {
+pub(crate) struct Recent<V> {
     young: Generation<V>,
     old: Generation<V>,
 }
 
 impl<V: Copy> Recent<V> {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Recent { young: Generation::default(), old: Generation::default() }
     }
 
-    pub fn get(&mut self, id: &ChunkId) -> Option<V> {
+    pub(crate) fn get(&mut self, id: &ChunkId) -> Option<V> {
         if let Some(value) = self.young.get(id) {
             return Some(*value);
         }
@@ -31,7 +31,7 @@ impl<V: Copy> Recent<V> {
         Some(value)
     }
 
-    pub fn insert(&mut self, id: ChunkId, value: V) {
+    pub(crate) fn insert(&mut self, id: ChunkId, value: V) {
         if self.young.len() >= GENERATION_MAX {
             std::mem::swap(&mut self.young, &mut self.old);
             self.young.clear();

@@ -15,10 +15,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tokio::sync::mpsc::{Receiver, Sender};
 
 /// Most steps held back. They take about a kilobyte of memory each.
-pub const WINDOW_STEPS: usize = 4_096;
+pub(crate) const WINDOW_STEPS: usize = 4_096;
 
 /// The stage between the scan and the reuse of what is unchanged.
-pub struct SparseBundles<'a> {
+pub(crate) struct SparseBundles<'a> {
     parent: &'a ParentFiles<'a>,
     window: VecDeque<Item>,
     /// The steps in the window.
@@ -36,7 +36,7 @@ struct Usage {
 }
 
 impl<'a> SparseBundles<'a> {
-    pub fn new(parent: &'a ParentFiles<'a>) -> Self {
+    pub(crate) fn new(parent: &'a ParentFiles<'a>) -> Self {
         SparseBundles {
             parent,
             window: VecDeque::new(),
@@ -47,7 +47,7 @@ impl<'a> SparseBundles<'a> {
     }
 
     /// Runs until the scan ends.
-    pub async fn run(mut self, mut groups: Receiver<Vec<Item>>, out: Sender<Vec<Item>>) -> Result<()> {
+    pub(crate) async fn run(mut self, mut groups: Receiver<Vec<Item>>, out: Sender<Vec<Item>>) -> Result<()> {
         let mut ready = Vec::new();
         let mut ready_steps = 0;
         // A closed channel means that a later stage failed. Its error ends this stage too.

@@ -54,7 +54,7 @@ enum Contents {
 }
 
 impl DiskReader<'_> {
-    pub async fn send(&self, piece: Piece) {
+    pub(crate) async fn send(&self, piece: Piece) {
         // A closed channel means that a later stage failed. Its error ends this stage too.
         let _ = self.out.send(piece).await;
     }

@@ -55,7 +55,7 @@ pub(super) enum Work {
 }
 
 impl Work {
-    pub fn root(paths: &[Vec<u8>]) -> Self {
+    pub(crate) fn root(paths: &[Vec<u8>]) -> Self {
         Work::Root(Wanted::of(paths))
     }
 }

@@ -133,7 +133,7 @@ impl<'a> IndexCache<'a> {
 
     /// Call it once the snapshot is committed. Until then the old indexes stay, so a backup that is run again
     /// finds the patches that it has uploaded.
-    pub async fn publish(&self) {
+    pub(crate) async fn publish(&self) {
         let names = std::mem::take(&mut self.state().finished);
         if !names.is_empty() {
             self.state().is_writing = true;

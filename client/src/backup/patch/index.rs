@@ -88,7 +88,7 @@ impl Index {
         Record::decode(keys.open(RECORD_PURPOSE, &mut sealed)?)
     }
 
-    pub fn with_id(&self, id: &ChunkId, near: u64) -> Option<Row> {
+    pub(crate) fn with_id(&self, id: &ChunkId, near: u64) -> Option<Row> {
         self.nearest(&self.by_id, |row| row.id, id_key(id), near)
     }
 
@@ -125,7 +125,13 @@ impl Cursor {
 
     /// The old chunks that a new one may share bytes with, the likeliest first. Chunks are cut by their
     /// contents, so a changed one mostly begins like the old.
-    pub fn candidates(&mut self, offset: u64, id: &ChunkId, len: u32, first: Option<Hashes>) -> Vec<Row> {
+    pub(crate) fn candidates(
+        &mut self,
+        offset: u64,
+        id: &ChunkId,
+        len: u32,
+        first: Option<Hashes>,
+    ) -> Vec<Row> {
         let index = &self.index;
         let expected = offset.saturating_add_signed(self.shift);
         let same = index.with_id(id, expected);
@@ -173,7 +179,7 @@ pub(super) struct IndexBuilder {
 }
 
 impl IndexBuilder {
-    pub fn push(&mut self, SealedRecord { row, bytes }: SealedRecord) {
+    pub(crate) fn push(&mut self, SealedRecord { row, bytes }: SealedRecord) {
         if self.rows.len() < ROWS_MAX {
             self.rows.push(Row { place: (self.len, bytes.len() as u32), ..row });
             self.len += bytes.len() as u64;
@@ -182,7 +188,7 @@ impl IndexBuilder {
     }
 
     /// The last bytes.
-    pub fn finish(mut self, keys: &BlockKeys, history: &History) -> Vec<u8> {
+    pub(crate) fn finish(mut self, keys: &BlockKeys, history: &History) -> Vec<u8> {
         let tail = keys.seal(TAIL_PURPOSE, &encode(&(history, &self.rows)));
         self.waiting.extend_from_slice(&tail);
         self.waiting.extend_from_slice(&(tail.len() as u32).to_le_bytes());

@@ -67,7 +67,7 @@ pub(super) struct Plan {
 
 impl History {
     /// A file is renewed once its patches have cost as much as that does.
-    pub fn plan(&self) -> Plan {
+    pub(crate) fn plan(&self) -> Plan {
         let generation = self.generation.wrapping_add(1);
         let mut kept = self.layers.clone();
         let mut merges = 0;
@@ -89,17 +89,17 @@ impl History {
 }
 
 impl Plan {
-    pub fn keeps(&self, generation: u32) -> bool {
+    pub(crate) fn keeps(&self, generation: u32) -> bool {
         self.kept.iter().any(|layer| layer.generation == generation)
     }
 
     /// Whether a chunk gets a patch of `len` bytes, with which its patches have cost `spent`. A renewal spares
     /// the chunks that hardly change, and a busy chunk in a quiet file does not wait for one.
-    pub fn allows(&self, len: u64, spent: u64, weight: u64) -> bool {
+    pub(crate) fn allows(&self, len: u64, spent: u64, weight: u64) -> bool {
         2 * len <= weight && spent <= if self.renews { weight / 4 } else { weight * 3 / 2 }
     }
 
-    pub fn conclude(&self, last: Totals) -> History {
+    pub(crate) fn conclude(&self, last: Totals) -> History {
         let Plan { generation, merges, .. } = *self;
         let new = (last.written > 0).then_some(Layer { generation, merges, bytes: last.written });
         History { generation, layers: self.kept.iter().copied().chain(new).collect(), last, written_ms: 0 }

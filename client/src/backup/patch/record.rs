@@ -48,16 +48,16 @@ pub(super) struct Record {
 type Head = (ChunkId, u32, Option<(Vec<Stored>, u64, Vec<u8>)>);
 
 impl Record {
-    pub fn weight(&self) -> u32 {
+    pub(crate) fn weight(&self) -> u32 {
         matcher::weight(&self.hashes)
     }
 
-    pub fn patched(&self) -> Option<Patched> {
+    pub(crate) fn patched(&self) -> Option<Patched> {
         let sources = self.layout.as_ref()?.sources.iter().map(|source| source.chunk).collect();
         Some(Patched { id: self.id, len: self.len, sources })
     }
 
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let layout =
             self.layout.as_ref().map(|own| (own.sources.clone(), own.spent, compress_table(&own.extents)));
         let mut bytes = encode::<Head>(&(self.id, self.len, layout));
@@ -65,7 +65,7 @@ impl Record {
         bytes
     }
 
-    pub fn decode(bytes: &[u8]) -> Option<Record> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Record> {
         let ((id, len, layout), hashes) = postcard::take_from_bytes::<Head>(bytes).ok()?;
         let (hashes, []) = hashes.as_chunks() else { return None };
         if len as usize > CHUNK_BYTES_MAX || hashes.len() != len as usize / matcher::BLOCK_BYTES {

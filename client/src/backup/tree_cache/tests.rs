@@ -52,7 +52,7 @@ async fn it_is_read_as_it_was_written_and_every_flipped_bit_is_refused() {
     let so_far = new.trees().await.unwrap();
     assert_eq!(so_far.chunk(&chunks[1].id).await.unwrap(), chunks[1].plain);
     drop(so_far);
-    new.finish(&SNAPSHOT, &info()).await.unwrap();
+    new.finish_with(&SNAPSHOT, &info(), &Scope::default()).await.unwrap();
 
     let (list, why) = open().await;
     let base = list.base().unwrap();

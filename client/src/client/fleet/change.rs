@@ -236,7 +236,7 @@ pub(super) struct Destination<'a> {
 
 impl Destination<'_> {
     /// Gives it the `changed` settings, which are among `all` that it is to have.
-    pub async fn set(
+    pub(crate) async fn set(
         &self,
         client: &Client,
         changed: &[Setting],

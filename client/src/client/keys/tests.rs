@@ -1,9 +1,9 @@
 //! Tests of adding, changing, removing and rotating keys, including concurrent changes.
 
 use super::*;
-use crate::crypto::wrap_1;
 use crate::check;
 use crate::crypto::open_slots;
+use crate::crypto::wrap_1;
 use crate::format::ChunkSource;
 use crate::progress::Silent;
 use crate::testing::{Planter, host};

@@ -32,7 +32,7 @@ type BlockId = (StripeId, u64);
 
 /// A range of a pack.
 #[derive(Clone)]
-pub struct Place {
+pub(crate) struct Place {
     pub pack: Arc<PackRecord>,
     pub range: PackRange,
 }
@@ -62,7 +62,7 @@ impl Place {
 }
 
 /// Blocks to fetch from one pack.
-pub struct PackRead {
+pub(crate) struct PackRead {
     pub pack: Arc<PackRecord>,
     pub blocks: Vec<PackRange>,
     /// They include the chunk table.
@@ -78,7 +78,7 @@ struct Block {
 }
 
 /// The state of tree reads from the cluster.
-pub struct Blocks {
+pub(crate) struct Blocks {
     places: BTreeMap<ChunkId, Place>,
     blocks: BTreeMap<BlockId, Block>,
     bytes: u64,
@@ -100,12 +100,12 @@ impl Default for Blocks {
 
 impl Blocks {
     /// A sealed chunk, if it is in memory.
-    pub fn peek(&self, id: &ChunkId) -> Option<Bytes> {
+    pub(crate) fn peek(&self, id: &ChunkId) -> Option<Bytes> {
         self.bytes_at(self.places.get(id)?)
     }
 
     /// Like [`Self::peek`], for a chunk that a walk uses.
-    pub fn read(&mut self, id: &ChunkId) -> Option<Bytes> {
+    pub(crate) fn read(&mut self, id: &ChunkId) -> Option<Bytes> {
         let sealed = self.peek(id)?;
         for (id, _) in self.places.get(id)?.blocks() {
             let block = self.blocks.get_mut(&id)?;
@@ -118,7 +118,7 @@ impl Blocks {
     }
 
     /// The first chunks in `order` that need to be located. Makes room for their places.
-    pub fn unplaced(&mut self, order: &[ChunkId]) -> Vec<ChunkId> {
+    pub(crate) fn unplaced(&mut self, order: &[ChunkId]) -> Vec<ChunkId> {
         if self.places.len() > PLACES_MAX {
             self.places.clear();
         }
@@ -126,12 +126,12 @@ impl Blocks {
         unplaced.take(LOOKUP_CHUNKS_MAX.min(1 + self.credit * CHUNKS_PER_BLOCK)).copied().collect()
     }
 
-    pub fn set_place(&mut self, id: ChunkId, place: Place) {
+    pub(crate) fn set_place(&mut self, id: ChunkId, place: Place) {
         self.places.insert(id, place);
     }
 
     /// The reads for the first chunk in `order`, and for as many others as window and credit allow.
-    pub fn plan(&mut self, order: &[ChunkId]) -> Vec<PackRead> {
+    pub(crate) fn plan(&mut self, order: &[ChunkId]) -> Vec<PackRead> {
         let Some(first) = order.first().and_then(|id| self.places.get(id)).cloned() else {
             return Vec::new();
         };
@@ -173,7 +173,7 @@ impl Blocks {
     }
 
     /// Adds the result of a read.
-    pub fn insert(&mut self, read: &PackRead, parts: &[Bytes]) {
+    pub(crate) fn insert(&mut self, read: &PackRead, parts: &[Bytes]) {
         for (range, bytes) in read.blocks.iter().zip(parts) {
             // A copy, because a slice would keep its evicted neighbours in memory.
             let block = Block { bytes: Bytes::copy_from_slice(bytes), needed: self.plans, used: false };
@@ -188,7 +188,7 @@ impl Blocks {
     }
 
     /// Drops the places in a pack that could not be read. Its chunks may have moved.
-    pub fn forget(&mut self, pack: &PackRecord) {
+    pub(crate) fn forget(&mut self, pack: &PackRecord) {
         self.places.retain(|_, place| place.pack.stripe.id != pack.stripe.id);
         remember(&mut self.failed, pack.stripe.id);
     }

@@ -16,7 +16,7 @@ const BATCHES_KEPT: usize = 3;
 
 /// The read-ahead of one reader. Several walks may share it, which only makes it miss more.
 #[derive(Default)]
-pub struct LocalAhead {
+pub(crate) struct LocalAhead {
     state: Mutex<State>,
     /// The chunks that the next job starts with, the next one last. The running job holds the lock.
     stack: Arc<tokio::sync::Mutex<Vec<ChunkId>>>,
@@ -42,7 +42,7 @@ enum Due {
 
 impl LocalAhead {
     /// Returns a chunk if it was opened ahead, or is being opened.
-    pub async fn get(&self, id: &ChunkId) -> Option<Bytes> {
+    pub(crate) async fn get(&self, id: &ChunkId) -> Option<Bytes> {
         if let Some(plain) = self.opened(id) {
             return Some(plain);
         }
@@ -69,7 +69,7 @@ impl LocalAhead {
 
     /// Starts a job if one is due. `expected` gives up to so many of the walk's next chunks, the next
     /// one last, and `open` reads one from the cache.
-    pub fn advance(
+    pub(crate) fn advance(
         self: &Arc<Self>,
         on: &dyn Compute,
         expected: impl FnOnce(usize) -> Vec<ChunkId>,

@@ -11,7 +11,7 @@ const REMEMBERED_MAX: usize = 131_072;
 
 /// What is known of a chunk's children.
 #[derive(Clone)]
-pub enum Below {
+pub(crate) enum Below {
     /// The chunk is in the local cache, and so, most likely, is everything below it.
     Cached,
     /// The chunk is in memory.
@@ -22,7 +22,7 @@ pub enum Below {
 
 /// The position of a walk. Several walks may share it, which only makes predictions worse.
 #[derive(Default)]
-pub struct ReadAhead {
+pub(crate) struct ReadAhead {
     /// The chunks that the walk knows of and has not reached, the next one last.
     expected: Mutex<Vec<ChunkId>>,
     /// Saves decoding a chunk for every prediction. The number counts the ids held.
@@ -31,7 +31,7 @@ pub struct ReadAhead {
 
 impl ReadAhead {
     /// Records the children of the chunk that the walk has just read.
-    pub fn expect(&self, ids: Vec<ChunkId>) {
+    pub(crate) fn expect(&self, ids: Vec<ChunkId>) {
         let mut expected = lock(&self.expected);
         expected.extend(ids.into_iter().rev());
         if let Some(excess) = expected.len().checked_sub(2 * CHUNKS_MAX) {
@@ -40,7 +40,7 @@ impl ReadAhead {
     }
 
     /// Records that the walk has reached a chunk, and so has skipped those expected before it.
-    pub fn reach(&self, id: &ChunkId) {
+    pub(crate) fn reach(&self, id: &ChunkId) {
         let mut expected = lock(&self.expected);
         if let Some(at) = expected.iter().rposition(|other| other == id) {
             expected.truncate(at);
@@ -48,14 +48,14 @@ impl ReadAhead {
     }
 
     /// Up to `count` of the expected chunks, the next one last.
-    pub fn next(&self, count: usize) -> Vec<ChunkId> {
+    pub(crate) fn next(&self, count: usize) -> Vec<ChunkId> {
         let expected = lock(&self.expected);
         expected[expected.len().saturating_sub(count)..].to_vec()
     }
 
     /// `first`, then the chunks that follow it in walk order as far as they are known. Those in the
     /// local cache are left out.
-    pub fn successors(&self, first: ChunkId, look: impl Fn(&ChunkId) -> Below) -> Vec<ChunkId> {
+    pub(crate) fn successors(&self, first: ChunkId, look: impl Fn(&ChunkId) -> Below) -> Vec<ChunkId> {
         let mut stack = lock(&self.expected).clone();
         let mut order = vec![first];
         let mut seen = BTreeSet::from([first]);

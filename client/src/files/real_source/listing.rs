@@ -46,7 +46,7 @@ impl Lister {
     }
 
     /// Lists those of the directories that are small and readable.
-    pub async fn list_small(&self, paths: &[Vec<u8>]) -> Vec<Option<Box<dyn Listing>>> {
+    pub(crate) async fn list_small(&self, paths: &[Vec<u8>]) -> Vec<Option<Box<dyn Listing>>> {
         let job = |paths: &[Vec<u8>]| {
             let this = self.clone();
             let paths = paths.to_vec();

@@ -20,12 +20,12 @@ impl Threads {
     }
 
     /// Whether the latest calls had to wait.
-    pub fn is_slow(&self) -> bool {
+    pub(crate) fn is_slow(&self) -> bool {
         self.is_slow.load(Ordering::Relaxed)
     }
 
     /// Runs calls that return the number of entries they have looked at, and notes how fast they were.
-    pub fn timed<T>(&self, calls: impl FnOnce() -> (T, usize)) -> T {
+    pub(crate) fn timed<T>(&self, calls: impl FnOnce() -> (T, usize)) -> T {
         let began = Instant::now();
         let (result, entries) = calls();
         self.is_slow.store(began.elapsed() > SLOW_ENTRY * entries as u32, Ordering::Relaxed);

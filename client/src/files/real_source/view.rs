@@ -53,7 +53,7 @@ impl View {
     }
 
     /// The path that has an entry's attributes.
-    pub fn to_stat(&self, live: Vec<u8>) -> Vec<u8> {
+    pub(crate) fn to_stat(&self, live: Vec<u8>) -> Vec<u8> {
         match self.place(&live) {
             Some((Place::Snapshot(dir), rest)) => {
                 PathBuf::from_iter(dir.iter().chain(rest)).into_os_string().into_vec()
@@ -63,23 +63,23 @@ impl View {
     }
 
     /// The path that has an entry's contents.
-    pub fn to_read(&self, live: Vec<u8>) -> io::Result<Vec<u8>> {
+    pub(crate) fn to_read(&self, live: Vec<u8>) -> io::Result<Vec<u8>> {
         match self.place(&live) {
             Some((Place::Skipped, _)) => Err(uncovered()),
             _ => Ok(self.to_stat(live)),
         }
     }
 
-    pub fn has_starts_in(&self, live_dir: &[u8]) -> bool {
+    pub(crate) fn has_starts_in(&self, live_dir: &[u8]) -> bool {
         self.parents.contains(as_path(live_dir))
     }
 
-    pub fn is_redirected(&self, live: &[u8]) -> bool {
+    pub(crate) fn is_redirected(&self, live: &[u8]) -> bool {
         self.redirects.places.contains_key(as_path(live))
     }
 
     /// `None` unless this entry of `dir` is a mount point that must not be touched yet.
-    pub fn unexamined(&self, live: &[u8], dir: &OwnedFd) -> Option<Unexamined> {
+    pub(crate) fn unexamined(&self, live: &[u8], dir: &OwnedFd) -> Option<Unexamined> {
         let mount = self.table.at(as_path(live))?;
         let is_kernel = self.table.is_kernel(mount);
         if !is_kernel && !mount.may_hang() {
@@ -95,7 +95,7 @@ impl View {
     }
 
     /// Gives an entry of a snapshot its live device. Fails for a subvolume that the snapshot shows empty.
-    pub fn as_live(&self, mut stat: Stat, live: impl FnOnce() -> Vec<u8>) -> io::Result<Stat> {
+    pub(crate) fn as_live(&self, mut stat: Stat, live: impl FnOnce() -> Vec<u8>) -> io::Result<Stat> {
         let devices = &self.redirects.devices;
         stat.meta.dev = devices.get(&stat.meta.dev).copied().unwrap_or(stat.meta.dev);
         let is_stub = !devices.is_empty()

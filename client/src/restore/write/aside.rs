@@ -22,7 +22,7 @@ const ROLLBACK_MAGIC: &[u8] = b"\xd9\xd5\x05\xf9\x20\xa1\x63\xd7";
 
 impl Writer<'_> {
     /// Whether a file or symbolic link that differs from the snapshot must not be destroyed.
-    pub async fn must_keep(&self, path: &RelPath, existing: &ExistingEntry) -> bool {
+    pub(crate) async fn must_keep(&self, path: &RelPath, existing: &ExistingEntry) -> bool {
         !self.options.discard_unsaved
             && (existing.file.is_some() || existing.is_symlink)
             && !self.history.is_earlier(path, existing).await
@@ -64,7 +64,7 @@ impl Writer<'_> {
     }
 
     /// Notes what the links and special files of a dry run would replace.
-    pub async fn preview_others(&mut self, window: &Window) {
+    pub(crate) async fn preview_others(&mut self, window: &Window) {
         let special = window.before.iter().filter_map(|step| match step {
             Before::Symlink(path, target, meta) => Some((path, None, Some(&target[..]), meta)),
             Before::Special(path, _, meta) => Some((path, None, None, meta)),
@@ -83,7 +83,7 @@ impl Writer<'_> {
 
     /// Sets aside the later journals of the files that have got their saved contents. Not before, because a
     /// database that fails to be restored needs its journal.
-    pub async fn set_journals_aside(&mut self, is_selected: &(dyn Fn(&RelPath) -> bool + Sync)) {
+    pub(crate) async fn set_journals_aside(&mut self, is_selected: &(dyn Fn(&RelPath) -> bool + Sync)) {
         let files = std::mem::take(&mut self.finished);
         let keeps_blindly = matches!(self.options.overwrite, Overwrite::Never | Overwrite::IfNewer);
         for suffix in JOURNALS {
@@ -118,7 +118,7 @@ impl Writer<'_> {
     }
 
     /// Keeps an entry in [`NEWER_DIR`]. Unless it `leaves`, it also stays in its place until it is replaced.
-    pub async fn set_aside(
+    pub(crate) async fn set_aside(
         &mut self,
         path: &RelPath,
         existing: &ExistingEntry,
@@ -180,7 +180,7 @@ impl Writer<'_> {
     }
 
     /// Says what was set aside, and what has kept its mode.
-    pub fn report_kept(&self) {
+    pub(crate) fn report_kept(&self) {
         let are = if self.options.dry_run { "would be" } else { "are" };
         if let Some(named) = name_some(self.summary.set_aside.values()) {
             self.notice(&format!(

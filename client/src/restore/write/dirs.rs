@@ -8,7 +8,7 @@ use std::io;
 
 impl Writer<'_> {
     /// Also removes from the window what has no directory to go to.
-    pub async fn make_dirs(&mut self, window: &mut Window, dry_run: bool) {
+    pub(crate) async fn make_dirs(&mut self, window: &mut Window, dry_run: bool) {
         if dry_run && !self.is_first_pass() {
             return;
         }

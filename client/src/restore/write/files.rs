@@ -161,7 +161,7 @@ async fn write_large(
 
 impl Writer<'_> {
     /// Writes files as their chunks arrive.
-    pub async fn files(&mut self, files: Vec<Prepared>, reading: &mut Reading, budget: Budget) {
+    pub(crate) async fn files(&mut self, files: Vec<Prepared>, reading: &mut Reading, budget: Budget) {
         let mut files = Files::new(files);
         (0..files.slots.len()).for_each(|at| self.advance(&mut files, at));
         let mut jobs = FuturesUnordered::new();

@@ -13,7 +13,7 @@ const LINK_PASSES_MAX: u32 = 3;
 
 impl Writer<'_> {
     /// Creates a hard link. The caller handles the other steps.
-    pub async fn after(&mut self, step: After, overwrite: Overwrite) {
+    pub(crate) async fn after(&mut self, step: After, overwrite: Overwrite) {
         if let After::Link(first, path, meta, size) = step
             && self.needs_link(&first, &path, &meta, overwrite).await
             && self.make_way_for_other(&path, size, None, &meta).await
@@ -49,13 +49,13 @@ impl Writer<'_> {
     }
 
     /// Starts a pass over the names that had nothing to link to, if there are any.
-    pub fn next_pass(&mut self) -> Option<Select> {
+    pub(crate) fn next_pass(&mut self) -> Option<Select> {
         let include = Some(std::mem::take(&mut self.unlinked)).filter(|names| !names.is_empty())?;
         self.link_passes += 1;
         Some(Select { include, ..Select::default() })
     }
 
-    pub fn is_first_pass(&self) -> bool {
+    pub(crate) fn is_first_pass(&self) -> bool {
         self.link_passes == 0
     }
 }

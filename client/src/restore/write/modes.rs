@@ -28,7 +28,7 @@ impl Writer<'_> {
     }
 
     /// An empty target that everybody can enter, such as a new file system, takes any mode.
-    pub async fn keep_target_private(&mut self, meta: &mut Meta) {
+    pub(crate) async fn keep_target_private(&mut self, meta: &mut Meta) {
         if let Ok(Some(existing)) = self.look(&RelPath::root()).await
             && existing.mode & 0o001 == 0
         {

@@ -18,7 +18,7 @@ struct Write<'a> {
 
 impl Writer<'_> {
     /// `missing` lists the chunks that the catalogue does not know.
-    pub async fn count_dry_run(
+    pub(crate) async fn count_dry_run(
         &mut self,
         window: &Window,
         files: &[Prepared],

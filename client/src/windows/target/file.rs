@@ -67,12 +67,12 @@ impl NewFile {
         call(self.file.read().expect("lock poisoned").as_ref().ok_or(ErrorKind::NotFound)?)
     }
 
-    pub fn copy_from(&self, first: &Path) -> io::Result<()> {
+    pub(crate) fn copy_from(&self, first: &Path) -> io::Result<()> {
         self.with_file(|mut file| io::copy(&mut open_regular(first)?, &mut file).map(drop))
     }
 
     /// The attributes come last, because a rename sets the archive bit and may change the time of creation.
-    pub fn complete(&self, meta: &Meta) -> io::Result<MetaOutcome> {
+    pub(crate) fn complete(&self, meta: &Meta) -> io::Result<MetaOutcome> {
         let place = self.target.places().entry(&self.path)?;
         // A power loss must leave the old contents or the new.
         if place.symlink_metadata().is_ok_and(|old| old.is_file()) {

@@ -34,12 +34,12 @@ pub(super) struct Places {
 }
 
 impl Places {
-    pub fn below(root: Option<PathBuf>) -> Self {
+    pub(crate) fn below(root: Option<PathBuf>) -> Self {
         Places { root, ..Places::default() }
     }
 
     /// Whether it is a directory that only leads to drives or shares.
-    pub fn is_virtual(&self, path: &RelPath) -> bool {
+    pub(crate) fn is_virtual(&self, path: &RelPath) -> bool {
         self.root.is_none() && is_above_volumes(&join(b"/", path.as_bytes()))
     }
 
@@ -62,7 +62,7 @@ impl Places {
         Ok(place)
     }
 
-    pub fn forget_dirs(&mut self) {
+    pub(crate) fn forget_dirs(&mut self) {
         self.dirs.clear();
     }
 
@@ -90,7 +90,7 @@ impl Places {
         Err(io::Error::other("every name for it is taken"))
     }
 
-    pub fn check_extra(&mut self, path: &RelPath) -> io::Result<()> {
+    pub(crate) fn check_extra(&mut self, path: &RelPath) -> io::Result<()> {
         let why = "it is kept, because the snapshot has its name in another case; rename or remove it, and restore again";
         let place = self.entry(path)?;
         if self.namesakes.contains(&place) { Err(io::Error::other(why)) } else { Ok(()) }
@@ -118,7 +118,7 @@ impl Places {
     }
 
     /// Like [`Self::write`], for a dry run. The file system cannot compare names that it has not got.
-    pub fn preview(&mut self, path: &RelPath) -> io::Result<()> {
+    pub(crate) fn preview(&mut self, path: &RelPath) -> io::Result<()> {
         if self.is_virtual(path) {
             return Ok(());
         }

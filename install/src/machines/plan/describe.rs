@@ -14,7 +14,11 @@ use farshore_core::units::Bytes;
 
 impl Plan {
     /// Empty if no node changes.
-    pub async fn describe(&self, survey: &Survey<'_>, client: Option<&Client>) -> Result<String, Exit> {
+    pub(crate) async fn describe(
+        &self,
+        survey: &Survey<'_>,
+        client: Option<&Client>,
+    ) -> Result<String, Exit> {
         let steps = self.steps(survey);
         let mut lines = Vec::from_iter(steps.iter().map(|step| format!("  {step}")));
         if let Some(client) = client
@@ -27,7 +31,7 @@ impl Plan {
     }
 
     /// Whether the copy of this program on a machine is to be installed.
-    pub fn installs_program(&self, login: &Login, survey: &Survey<'_>) -> bool {
+    pub(crate) fn installs_program(&self, login: &Login, survey: &Survey<'_>) -> bool {
         let is_new = self.additions.iter().any(|new| new.address.login == *login);
         let is_upgraded =
             survey.is_upgrade && self.members.iter().any(|member| member.address.login == *login);

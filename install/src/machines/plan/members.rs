@@ -32,16 +32,16 @@ pub(in crate::machines) struct Member {
 
 impl Member {
     /// Where others are to reach it.
-    pub fn advertise(&self) -> &str {
+    pub(crate) fn advertise(&self) -> &str {
         options::advertised(&self.wanted_config)
     }
 
-    pub fn has_moved(&self) -> bool {
+    pub(crate) fn has_moved(&self) -> bool {
         self.advertise() != options::advertised(&self.config)
     }
 
     /// Whether its bucket gets other options or keys.
-    pub fn changes_bucket(&self) -> bool {
+    pub(crate) fn changes_bucket(&self) -> bool {
         self.new_keys.is_some()
             || bucket::of_config(&self.wanted).ok() != bucket::of_config(&self.installed.config).ok()
     }

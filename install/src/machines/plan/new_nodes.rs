@@ -42,7 +42,7 @@ pub(in crate::machines) struct Addition {
 }
 
 impl Addition {
-    pub fn config(
+    pub(crate) fn config(
         &self,
         cluster: ClusterId,
         peers: &[(NodeId, String)],

@@ -31,12 +31,12 @@ pub(super) struct Release {
 }
 
 impl Release {
-    pub fn own() -> Self {
+    pub(crate) fn own() -> Self {
         Release { version: crate::version::with_commit().into(), level: FEATURE_LEVEL }
     }
 
     /// Builds with the same numbers have no order.
-    pub fn is_later_than(&self, other: &Release) -> bool {
+    pub(crate) fn is_later_than(&self, other: &Release) -> bool {
         let numbers = |release: &Release| -> Vec<u32> {
             release.version.split(['.', ' ']).map_while(|number| number.parse().ok()).collect()
         };

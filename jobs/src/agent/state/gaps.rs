@@ -27,7 +27,7 @@ pub(crate) struct Gap {
 
 #[derive(Serialize, Deserialize, Clone, Default, PartialEq, Eq)]
 #[serde(default)]
-pub struct Gaps {
+pub(crate) struct Gaps {
     /// The unreadable paths with their errors, by the time at which they were first found.
     unreadable: BTreeMap<u64, BTreeMap<String, String>>,
     /// Those of them that the job had, and now leaves out.
@@ -76,7 +76,7 @@ impl Gaps {
     }
 
     /// The paths and areas that the user would have to accept.
-    pub fn paths(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &String> {
         let unreadable = self.unreadable.values().flat_map(BTreeMap::keys);
         unreadable.chain(self.changed.keys().filter(|area| !area.is_empty()))
     }

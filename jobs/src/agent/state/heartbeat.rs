@@ -16,7 +16,7 @@ pub(crate) enum Heartbeat {
 }
 
 impl Heartbeat {
-    pub fn read(state: &Path) -> Self {
+    pub(crate) fn read(state: &Path) -> Self {
         match files::read(&state.join(FILE)).ok().and_then(|text| text.trim().parse().ok()) {
             None => Heartbeat::None,
             Some(0) => Heartbeat::Expected,
@@ -24,7 +24,7 @@ impl Heartbeat {
         }
     }
 
-    pub fn expect(state: &Path) {
+    pub(crate) fn expect(state: &Path) {
         if Heartbeat::read(state) == Heartbeat::None {
             write(state, 0);
         }

@@ -18,11 +18,11 @@ pub(crate) enum Hold {
 }
 
 impl Hold {
-    pub const ALL: [Hold; 2] = [Hold::Commands, Hold::Source];
+    pub(crate) const ALL: [Hold; 2] = [Hold::Commands, Hold::Source];
 
     /// What the job waits for, and the next step. `restore` is the command that brings back its files. A dump, a
     /// bucket or a machine has none.
-    pub fn describe(self, job: &Name, restore: Option<String>) -> (&'static str, String) {
+    pub(crate) fn describe(self, job: &Name, restore: Option<String>) -> (&'static str, String) {
         let resume = format!("farshore schedule resume {job}");
         match (self, restore) {
             (Hold::Commands, _) => {

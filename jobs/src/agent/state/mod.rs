@@ -18,7 +18,8 @@ pub use requests::Request;
 pub(crate) use results::{Failure, Results};
 pub(crate) use runs::Recorder;
 pub use runs::{Kind, Run, RunRecords, RunResult};
-pub use store::{Memory, Store, is_claimed};
+pub(crate) use store::Store;
+pub use store::{Memory, is_claimed};
 
 use super::config::{ConfigFile, Job};
 use super::masking::Secrets;
@@ -37,7 +38,7 @@ pub(crate) const CHECKED_FILE: &str = "checked";
 /// Stands for what the cluster was last told of each job.
 pub(crate) const PUBLISHED_FILE: &str = "published.json";
 /// Every file that the agent writes into its state directory.
-pub const FILES: [&str; 13] = [
+pub(crate) const FILES: [&str; 13] = [
     PUBLISHED_FILE,
     "published.new",
     crate::install::identity::FILE,

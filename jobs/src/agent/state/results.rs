@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Times are Unix milliseconds by this machine's clock.
 #[derive(Serialize, Deserialize, Clone, Default, PartialEq, Eq)]
 #[serde(default)]
-pub struct Results {
+pub(crate) struct Results {
     /// When the job was first seen.
     pub since_ms: u64,
     /// When the last good or incomplete backup ended.
@@ -42,7 +42,7 @@ pub struct Results {
 
 /// Why the last run of its kind has failed.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq)]
-pub struct Failure {
+pub(crate) struct Failure {
     /// The number of the run, if it is known.
     run: Option<u64>,
     code: u8,
@@ -106,13 +106,13 @@ impl Results {
     }
 
     /// Records that the agent ended during a backup.
-    pub fn note_killed(&mut self) {
+    pub(crate) fn note_killed(&mut self) {
         let failure = Failure::new(0, &Exit::code(exit::INTERRUPTED, KILLED), false);
         self.failure = Some(Failure { run: None, ..failure.because(Some(Cause::Interrupted)) });
         self.stalled_ms = None;
     }
 
-    pub fn findings(&self, job: &Job, subject: &Subject, now_ms: u64) -> Vec<Finding> {
+    pub(crate) fn findings(&self, job: &Job, subject: &Subject, now_ms: u64) -> Vec<Finding> {
         let name = &job.name;
         let of_failure = |failure: &Failure, code, what: &str| {
             let (how, next) = failure.describe(job);

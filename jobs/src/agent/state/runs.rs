@@ -138,7 +138,7 @@ impl RunRecords {
     }
 
     /// The newest run of a kind, which may still be in progress.
-    pub fn last(&self, kind: Kind) -> Option<Run> {
+    pub(crate) fn last(&self, kind: Kind) -> Option<Run> {
         self.runs().find(|run| run.kind == kind)
     }
 
@@ -205,7 +205,7 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    pub fn update(&self, change: impl FnOnce(&mut Run)) {
+    pub(crate) fn update(&self, change: impl FnOnce(&mut Run)) {
         let mut run = self.run.borrow_mut();
         change(&mut run);
         run.duration_ms = SystemClock.now_ms().saturating_sub(run.started_ms);
@@ -215,19 +215,19 @@ impl Recorder {
     }
 
     /// Logs a step of the run.
-    pub fn note(&self, text: &str) {
+    pub(crate) fn note(&self, text: &str) {
         self.write(&format!("{} {text}", crate::output::zone::time(SystemClock.now_ms())));
     }
 
     /// Logs a line that a hook or a command has printed.
-    pub fn output(&self, line: &str) {
+    pub(crate) fn output(&self, line: &str) {
         if self.echoes {
             eprintln!("{line}");
         }
         self.output_without_echo(line);
     }
 
-    pub fn output_without_echo(&self, line: &str) {
+    pub(crate) fn output_without_echo(&self, line: &str) {
         match (self.logged.replace(self.logged.get().saturating_add(line.len() + 1)), self.logged.get()) {
             (_, ..=LOG_BYTES_MAX) => self.write(&format!("  {line}")),
             (..=LOG_BYTES_MAX, _) => self.write("  (further output is left out)"),
@@ -239,12 +239,12 @@ impl Recorder {
         let _ = self.log.as_ref().map(|mut log| writeln!(log, "{line}"));
     }
 
-    pub fn number(&self) -> u64 {
+    pub(crate) fn number(&self) -> u64 {
         self.run.borrow().number
     }
 
     /// Takes the failure, or why the run is incomplete if it is.
-    pub fn finish(&self, ended: Result<Option<&str>, &Exit>) {
+    pub(crate) fn finish(&self, ended: Result<Option<&str>, &Exit>) {
         let (result, code, cause, note) = match ended {
             Ok(None) => (RunResult::Good, exit::OK, None, "done".into()),
             Ok(Some(why)) => (RunResult::Incomplete, exit::OK, Some(why), format!("incomplete: {why}")),

@@ -45,7 +45,7 @@ pub struct Memory {
 
 /// The stored record of a job.
 #[derive(Serialize, Deserialize, Clone, Default, PartialEq, Eq)]
-pub struct Record {
+pub(crate) struct Record {
     #[serde(flatten)]
     pub memory: Memory,
     /// The schedule whose times were served; empty for none. `None` in the state of a release.
@@ -63,14 +63,14 @@ pub struct Record {
 }
 
 impl Record {
-    pub fn new(now_ms: u64) -> Self {
+    pub(crate) fn new(now_ms: u64) -> Self {
         let memory = Memory { served_ms: now_ms, drilled_ms: now_ms, ..Memory::default() };
         Record { memory, results: Some(Results::new(now_ms)), ..Record::default() }
     }
 
     /// Up to when the job's present schedule is served. The times that a new one had before `changed_ms` were
     /// not missed, unless the old one has missed a run too.
-    pub fn served_ms(&self, job: &Job, changed_ms: u64) -> u64 {
+    pub(crate) fn served_ms(&self, job: &Job, changed_ms: u64) -> u64 {
         let served_ms = self.memory.served_ms;
         let old = self.schedule.as_deref().filter(|old| *old != job.schedule.as_deref().unwrap_or_default());
         let Some(old) = old else { return served_ms };
@@ -97,7 +97,7 @@ pub(super) fn peek(dir: &Path) -> BTreeMap<Name, Record> {
 }
 
 /// The state of all jobs, backed by a file.
-pub struct Store {
+pub(crate) struct Store {
     file: PathBuf,
     jobs: Mutex<BTreeMap<Name, Record>>,
     /// Keeps a second agent out of the directory.
@@ -114,7 +114,11 @@ impl Drop for Store {
 impl Store {
     /// Locks the directory and loads the state. A new job first runs at its next scheduled time.
     /// `None` if another agent has the directory.
-    pub fn open(dir: &Path, names: impl Iterator<Item = Name>, now_ms: u64) -> Result<Option<Self>, Exit> {
+    pub(crate) fn open(
+        dir: &Path,
+        names: impl Iterator<Item = Name>,
+        now_ms: u64,
+    ) -> Result<Option<Self>, Exit> {
         let failed = |what: &str, e: &dyn std::fmt::Display| {
             Exit::failure(format!("cannot {what} {}: {e}", dir.display()))
         };
@@ -171,7 +175,7 @@ impl Store {
     }
 
     /// Fails if the logs stay behind.
-    pub fn rename(&self, old: &Name, new: &Name) -> Result<(), String> {
+    pub(crate) fn rename(&self, old: &Name, new: &Name) -> Result<(), String> {
         let mut jobs = self.jobs.lock().expect("lock poisoned");
         if let Some(record) = jobs.remove(old) {
             jobs.insert(new.clone(), record);
@@ -191,22 +195,22 @@ impl Store {
     }
 
     /// Returns the state of a job.
-    pub fn get(&self, job: &Name) -> Memory {
+    pub(crate) fn get(&self, job: &Name) -> Memory {
         self.record(job).memory
     }
 
     /// Updates and saves the state of a job.
-    pub fn put(&self, job: &Name, memory: Memory) {
+    pub(crate) fn put(&self, job: &Name, memory: Memory) {
         self.replace(job, Record { memory, ..self.record(job) });
     }
 
     /// The sources of a job that had data at its last good backup.
-    pub fn sources_with_data(&self, job: &Name) -> BTreeSet<String> {
+    pub(crate) fn sources_with_data(&self, job: &Name) -> BTreeSet<String> {
         self.record(job).with_data
     }
 
     /// Records the sources that had data.
-    pub fn set_sources_with_data(&self, job: &Name, with_data: BTreeSet<String>) {
+    pub(crate) fn set_sources_with_data(&self, job: &Name, with_data: BTreeSet<String>) {
         self.replace(job, Record { with_data, ..self.record(job) });
     }
 

@@ -19,7 +19,7 @@ pub(super) struct Pinned {
 
 impl Pinned {
     /// Pins what a snapshot sees. The snapshot can be closed afterwards.
-    pub fn of(Frozen { snapshot, tables, db }: &Frozen) -> Self {
+    pub(crate) fn of(Frozen { snapshot, tables, db }: &Frozen) -> Self {
         let tables = tables.iter().map(|(table, keyspace)| (*table, pin(keyspace, snapshot))).collect();
         Pinned { tables, _db: db.clone() }
     }

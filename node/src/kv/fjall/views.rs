@@ -20,7 +20,7 @@ pub(super) struct Views {
 }
 
 impl Views {
-    pub fn open(&mut self, frozen: Frozen) -> Arc<dyn KvRead> {
+    pub(crate) fn open(&mut self, frozen: Frozen) -> Arc<dyn KvRead> {
         let view = Arc::new(View(RwLock::new(Source::Snapshot(Arc::new(frozen)))));
         self.open.retain(|(_, view)| view.strong_count() > 0);
         self.open.push((self.written, Arc::downgrade(&view)));
@@ -28,7 +28,7 @@ impl Views {
     }
 
     /// Counts a batch, and pins the views that it leaves too far behind.
-    pub fn count_write(&mut self, bytes: u64) {
+    pub(crate) fn count_write(&mut self, bytes: u64) {
         self.written += bytes;
         let lagging = self.open.extract_if(.., |(opened, _)| self.written - *opened > KV_VIEW_LAG_BYTES_MAX);
         lagging.filter_map(|(_, view)| view.upgrade()).for_each(|view| view.pin());

@@ -47,7 +47,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The least term of the claims on a full export of a catalogue with this many packs.
-pub fn export_timeout(packs: u64) -> Duration {
+fn export_timeout(packs: u64) -> Duration {
     Duration::from_millis(EXPORT_MAKE_MS) + Duration::from_micros(packs * EXPORT_MAKE_PACK_US)
 }
 

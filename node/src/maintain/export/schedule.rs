@@ -50,7 +50,7 @@ struct State {
 
 /// How far the exports lag behind the catalogue.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct ExportStatus {
+pub(crate) struct ExportStatus {
     /// Since when there have been unexported changes; `None` if there are none.
     pub behind_since: Option<Instant>,
     /// The error of the last export, if it failed.
@@ -82,7 +82,7 @@ impl ExportStatus {
 
 impl Exports {
     /// Returns the export status. Meaningful only on the leader.
-    pub fn status(&self) -> ExportStatus {
+    pub(crate) fn status(&self) -> ExportStatus {
         self.state().status.clone()
     }
 
@@ -177,7 +177,7 @@ struct FullExport {
 }
 
 /// The leader's worker that runs exports.
-pub struct Exporter {
+pub(crate) struct Exporter {
     ctx: Arc<NodeContext>,
     exports: Exports,
     /// Searches the log after the newest recorded export.

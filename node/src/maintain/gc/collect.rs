@@ -39,7 +39,7 @@ use tokio::time::Instant;
 const PACKS_PER_PAGE: usize = 256;
 
 /// Reports the garbage in a repository without changing anything.
-pub async fn dry_run(view: &View, repo: RepoId, sparse_percent: u64) -> Result<GcReport, WorkFailed> {
+pub(crate) async fn dry_run(view: &View, repo: RepoId, sparse_percent: u64) -> Result<GcReport, WorkFailed> {
     let of = view.repo_use(repo)?;
     let (_, totals, _) = plan(view, &of, sparse_percent, true).await?;
     let trash = trash_of(view, repo)?.len() as u64;

@@ -7,7 +7,7 @@
 //! nodes if a new pack would be placed worse without them.
 
 use super::copy::{Order, Source, bytes_of};
-pub use super::dispatch::STORE_TIMEOUT_PASSES;
+pub(crate) use super::dispatch::STORE_TIMEOUT_PASSES;
 use super::dispatch::{Emptied, Job, POLL, Running, lacks_unreachable_nodes};
 use crate::catalogue::{LiveSet, PackUse, RepoUse, View};
 use crate::maintain::budgets::{BudgetExceeded, Budgets, Traffic};
@@ -72,7 +72,7 @@ impl Compactor<'_> {
     /// Compacts some of these packs: a few before `until`, and more before `extended_until` while
     /// no request is queued. Returns how many were compacted; for the background pass, those left `running`
     /// count as one. The next round finds the others again.
-    pub async fn run(
+    pub(crate) async fn run(
         &self,
         running: &mut Running,
         of: &RepoUse,

@@ -67,7 +67,7 @@ impl Order {
         }
     }
 
-    pub fn from_wire(order: CopyOrder) -> Result<Self, ApiError> {
+    pub(crate) fn from_wire(order: CopyOrder) -> Result<Self, ApiError> {
         let sources: Vec<Source> = list(order.sources, GARBAGE_PACKS_MAX, "packs", |source| {
             let chunks = list(source.chunks, PACK_CHUNKS_MAX, "chunks", TryInto::try_into)?;
             Ok((required(source.pack, "pack")?.try_into()?, chunks))

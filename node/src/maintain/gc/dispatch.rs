@@ -31,7 +31,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long the claim of a new pack lasts unless it is renewed, in garbage collection intervals.
-pub const STORE_TIMEOUT_PASSES: u32 = 5;
+pub(crate) const STORE_TIMEOUT_PASSES: u32 = 5;
 
 /// How often a wait checks a rate budget, or the heartbeats.
 pub(super) const POLL: Duration = Duration::from_millis(200);

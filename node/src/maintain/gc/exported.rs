@@ -27,7 +27,7 @@ pub(super) struct ExportGate<'a> {
 impl ExportGate<'_> {
     /// Leaves only those `packs` that may be dropped. Returns why the others may not, once the exports have been
     /// `failing` for too long to keep an operator waiting.
-    pub async fn retain(
+    pub(crate) async fn retain(
         &self,
         of: &RepoUse,
         packs: &mut Vec<PackUse>,

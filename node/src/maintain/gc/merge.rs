@@ -34,7 +34,7 @@ pub(super) fn worth_merging(small: Vec<PackUse>) -> Vec<PackUse> {
 pub(super) struct RemoteStores(Option<(bool, Instant)>);
 
 impl RemoteStores {
-    pub async fn exist(&mut self, ctx: &NodeContext, view: &View) -> Result<bool, WorkFailed> {
+    pub(crate) async fn exist(&mut self, ctx: &NodeContext, view: &View) -> Result<bool, WorkFailed> {
         if let Some((exist, asked)) = self.0
             && asked.elapsed() < ASKED_EVERY
         {

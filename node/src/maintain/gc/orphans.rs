@@ -51,12 +51,12 @@ pub(crate) struct Classifier<'a> {
 }
 
 impl<'a> Classifier<'a> {
-    pub fn new(store: &'a ShardStore, view: &'a View, own: NodeId) -> Self {
+    pub(crate) fn new(store: &'a ShardStore, view: &'a View, own: NodeId) -> Self {
         Classifier { store, view, own, exported: OnceCell::new() }
     }
 
     /// `None` if the shard is no orphan.
-    pub fn origin(&self, shard: ShardId, entry: &Entry) -> Result<Option<Origin>, WorkFailed> {
+    pub(crate) fn origin(&self, shard: ShardId, entry: &Entry) -> Result<Option<Origin>, WorkFailed> {
         let view = self.view;
         if is_accounted_for(self.own, view, shard)? || self.is_exported(shard.stripe)? {
             return Ok(None);
@@ -76,7 +76,7 @@ impl<'a> Classifier<'a> {
         Ok(Some(self.store.orphans.get(shard)?.map_or(Origin::Unknown, |note| note.origin)))
     }
 
-    pub fn is_exported(&self, stripe: StripeId) -> Result<bool, WorkFailed> {
+    pub(crate) fn is_exported(&self, stripe: StripeId) -> Result<bool, WorkFailed> {
         if let Some(exported) = self.exported.get() {
             return Ok(exported.contains(&stripe));
         }
@@ -123,7 +123,7 @@ struct Due {
 }
 
 /// The worker that scans this node's shards for orphans, one page per step.
-pub struct OrphanScanner {
+pub(crate) struct OrphanScanner {
     ctx: Arc<NodeContext>,
     after: Option<ShardId>,
     /// The time that this pass has spent scanning. Waits for the leader or the disk do not count.

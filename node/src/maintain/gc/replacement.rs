@@ -28,14 +28,14 @@ pub(super) struct ReplacementVerifier {
 
 impl ReplacementVerifier {
     /// Whether the copy's stripe has failed recently and is unchanged.
-    pub fn delays(&self, copy: &Replaced) -> bool {
+    pub(crate) fn delays(&self, copy: &Replaced) -> bool {
         self.retry_at
             .get(&(copy.shard, copy.pack.stripe.generation))
             .is_some_and(|(at, _)| *at > Instant::now())
     }
 
     /// Returns the copies that may be deleted, each with the stripe generation that was verified.
-    pub async fn verify(
+    pub(crate) async fn verify(
         &mut self,
         ctx: &NodeContext,
         copies: &[Replaced],

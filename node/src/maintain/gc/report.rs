@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// What garbage collection found and did in one repository.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct GcReport {
+pub(crate) struct GcReport {
     /// Pack statistics before collection.
     pub totals: Totals,
     /// Packs condemned.

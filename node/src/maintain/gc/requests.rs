@@ -61,7 +61,7 @@ impl GcRequests {
     }
 
     /// Whether a request is queued.
-    pub fn has_waiting(&self) -> bool {
+    pub(crate) fn has_waiting(&self) -> bool {
         !self.queue().is_empty()
     }
 

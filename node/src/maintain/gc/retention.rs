@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// last evaluation and skips unchanged repositories, so an operator has time to lock an undeleted
 /// snapshot.
 #[derive(Default)]
-pub struct RetentionEnforcer {
+pub(crate) struct RetentionEnforcer {
     evaluated: BTreeMap<RepoId, (RepoSettings, u64)>,
     /// For each repository, the [`unconfirmed_since`] of the jobs that its last evaluation has waited for.
     deferred: BTreeMap<RepoId, Vec<u64>>,

@@ -74,7 +74,7 @@ impl Pass {
 }
 
 /// The leader's garbage collection worker.
-pub struct GcWorker {
+pub(crate) struct GcWorker {
     collector: Collector,
     after: Option<RepoId>,
     began: Instant,

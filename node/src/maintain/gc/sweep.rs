@@ -36,7 +36,7 @@ const VERIFIED_PER_STEP: usize = 8;
 const RECHECK_INTERVALS: u32 = 5;
 
 /// The worker that deletes condemned copies.
-pub struct Sweeper {
+pub(crate) struct Sweeper {
     ctx: Arc<NodeContext>,
     /// Cursor of the current pass.
     after: Option<ShardId>,

@@ -30,7 +30,7 @@ struct Caller {
 
 impl CallBacks {
     /// Completes a handshake with the node at its advertised address, or says why not.
-    pub async fn check(&self, ctx: &NodeContext, node: &NodeRecord) -> Result<(), String> {
+    pub(crate) async fn check(&self, ctx: &NodeContext, node: &NodeRecord) -> Result<(), String> {
         let attempt =
             self.update(node, |caller| caller.attempt.get_or_insert_with(|| begin(ctx, node)).clone());
         let attempt = attempt.ok_or("too many nodes are waiting to be admitted")?;
@@ -41,7 +41,7 @@ impl CallBacks {
     }
 
     /// Records whether a member's heartbeat came while calls to it fail.
-    pub fn note_member(&self, node: &NodeRecord, failure: Option<String>) {
+    pub(crate) fn note_member(&self, node: &NodeRecord, failure: Option<String>) {
         match failure {
             Some(_) => drop(self.update(node, |caller| caller.failure = failure)),
             None => drop(self.callers().remove(&node.id)),
@@ -49,7 +49,7 @@ impl CallBacks {
     }
 
     /// The nodes that send heartbeats but cannot be called, with the reason.
-    pub fn failures(&self) -> Vec<(Name, String)> {
+    pub(crate) fn failures(&self) -> Vec<(Name, String)> {
         let failure = |caller: &Caller| Some((caller.node.name.clone(), caller.failure.clone()?));
         self.callers().values().filter_map(failure).collect()
     }

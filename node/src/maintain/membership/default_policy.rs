@@ -32,7 +32,7 @@ pub(super) struct DefaultPolicies {
 }
 
 impl DefaultPolicies {
-    pub async fn follow_topology(&mut self, ctx: &NodeContext) -> Result<(), WorkFailed> {
+    pub(crate) async fn follow_topology(&mut self, ctx: &NodeContext) -> Result<(), WorkFailed> {
         for _ in 0..PASSES {
             let view = ctx.view()?;
             let audited = view.audit_head()?.seq;
@@ -81,7 +81,7 @@ pub(crate) struct Adapter<'a> {
 }
 
 impl<'a> Adapter<'a> {
-    pub fn new(view: &'a View, nodes: &'a [NodeRecord]) -> Result<Self, CatalogueError> {
+    pub(crate) fn new(view: &'a View, nodes: &'a [NodeRecord]) -> Result<Self, CatalogueError> {
         let leaving = view.intent()?.leaving;
         let regions = member_regions(nodes, &leaving);
         let too_wide = with_too_wide_pack(view, &regions)?;
@@ -89,7 +89,11 @@ impl<'a> Adapter<'a> {
     }
 
     /// The command that adapts a repository's default policy, if its packs need that.
-    pub fn adaptation(&mut self, repo: RepoId, current: Policy) -> Result<Option<Command>, CatalogueError> {
+    pub(crate) fn adaptation(
+        &mut self,
+        repo: RepoId,
+        current: Policy,
+    ) -> Result<Option<Command>, CatalogueError> {
         let Some(PolicySource::Default { initial, regions: before }) = self.view.policy_source(repo)? else {
             return Ok(None);
         };

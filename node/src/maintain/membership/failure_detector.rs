@@ -99,7 +99,7 @@ struct Heartbeat {
 
 /// The catalogue state that the failure detector needs.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Known {
+pub(crate) struct Known {
     /// The records of all nodes.
     pub nodes: Vec<NodeRecord>,
     /// The incarnation of each node's data directory.
@@ -112,7 +112,7 @@ pub struct Known {
 
 impl FailureDetector {
     /// Creates an empty table.
-    pub fn new(timing: Timing) -> Self {
+    pub(crate) fn new(timing: Timing) -> Self {
         FailureDetector {
             timing,
             absences: Arc::default(),
@@ -123,7 +123,7 @@ impl FailureDetector {
 
     /// Resets the table when this node becomes leader, so that the gap between two leaders does not
     /// count against any node.
-    pub fn begin(&self, term: u64, now: Instant) {
+    pub(crate) fn begin(&self, term: u64, now: Instant) {
         *self.table() = Table::since(Some(term), now);
     }
 
@@ -153,14 +153,14 @@ impl FailureDetector {
     }
 
     /// Whether the table was started in this term.
-    pub fn tracks_term(&self, term: u64) -> bool {
+    pub(crate) fn tracks_term(&self, term: u64) -> bool {
         self.table().term == Some(term)
     }
 
     /// Records a heartbeat. The caller has checked that `record` belongs to the sender.
     /// `incarnation` identifies the sender's data directory, or is 0 if it sent none. `level` is
     /// the feature level that it supports.
-    pub fn record_heartbeat(
+    pub(crate) fn record_heartbeat(
         &self,
         record: NodeRecord,
         incarnation: u64,
@@ -195,7 +195,7 @@ impl FailureDetector {
 
     /// Records that a node runs but its bucket or shard disk does not work. It still counts as
     /// unreachable.
-    pub fn record_store_error(&self, node: NodeId, error: &str, now: Instant) {
+    pub(crate) fn record_store_error(&self, node: NodeId, error: &str, now: Instant) {
         let mut table = self.table();
         if table.store_errors.len() < NODES_MAX || table.store_errors.contains_key(&node) {
             table.store_errors.insert(node, (now, error.chars().take(ERROR_TEXT_BYTES_MAX).collect()));
@@ -208,7 +208,7 @@ impl FailureDetector {
     }
 
     /// Why a node's store does not work, as long as the node keeps reporting it.
-    pub fn store_error(&self, node: NodeId, now: Instant) -> Option<String> {
+    pub(crate) fn store_error(&self, node: NodeId, now: Instant) -> Option<String> {
         // Each report may have waited `suspect_after` for the store.
         let valid = (self.timing.suspect_after + self.timing.heartbeat) * 2;
         let (at, error) = self.table().store_errors.get(&node)?.clone();
@@ -303,7 +303,7 @@ impl FailureDetector {
     }
 
     /// Returns the commands that bring the catalogue in line with the heartbeats.
-    pub fn decide(&self, known: &Known, now: Instant) -> Vec<Command> {
+    pub(crate) fn decide(&self, known: &Known, now: Instant) -> Vec<Command> {
         let table = self.table();
         let nodes: BTreeMap<NodeId, &NodeRecord> = known.nodes.iter().map(|n| (n.id, n)).collect();
         let puts = table.nodes.values().filter_map(|heard| {
@@ -341,7 +341,7 @@ impl FailureDetector {
     }
 
     /// Returns the health of a node whose catalogue state is `state`.
-    pub fn of(&self, node: NodeId, state: NodeState, now: Instant) -> NodeHealth {
+    pub(crate) fn of(&self, node: NodeId, state: NodeState, now: Instant) -> NodeHealth {
         let table = self.table();
         let silent = table.silent(node, now);
         let grace_left = match state {
@@ -374,11 +374,8 @@ impl FailureDetector {
     }
 
     /// Returns the reachable nodes that are slow enough to be read from last.
-    pub fn slow(&self, nodes: &[NodeRecord]) -> BTreeSet<NodeId> {
-        self.slow_beside(nodes, None)
-    }
-
-    /// Like [`Self::slow`]. The pauses of a `pausing_leader` are part of every round trip, so then only
+    ///
+    /// The pauses of a `pausing_leader` are part of every round trip, so then only
     /// the disks of the others can be judged.
     pub(super) fn slow_beside(
         &self,
@@ -400,7 +397,7 @@ impl FailureDetector {
     }
 
     /// Shards found missing or corrupt, summed over all nodes that have sent a heartbeat.
-    pub fn bad_found(&self) -> u64 {
+    pub(crate) fn bad_found(&self) -> u64 {
         total(self.table().nodes.values().map(|h| h.load.bad_found))
     }
 

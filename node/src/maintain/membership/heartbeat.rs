@@ -37,7 +37,7 @@ const ADDRESS_SWITCH_BEATS: u32 = 8;
 pub(crate) const NAME: &str = "pulse";
 
 /// The worker that sends one heartbeat per step.
-pub struct HeartbeatWorker {
+pub(crate) struct HeartbeatWorker {
     ctx: Arc<NodeContext>,
     health: FailureDetector,
     reports: Arc<Reports>,

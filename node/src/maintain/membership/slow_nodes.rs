@@ -24,13 +24,13 @@ pub struct Latency {
 impl Latency {
     /// Returns the wire form: round-trip and disk latency in microseconds. Zero is reserved for
     /// unknown.
-    pub fn to_micros(&self) -> (u64, u64) {
+    pub(crate) fn to_micros(self) -> (u64, u64) {
         let us = |time: Option<Duration>| time.map_or(0, |time| (time.as_micros() as u64).max(1));
         (us(self.rtt), us(self.disk))
     }
 
     /// Parses the wire form.
-    pub fn from_micros(rtt_us: u64, disk_us: u64) -> Self {
+    pub(crate) fn from_micros(rtt_us: u64, disk_us: u64) -> Self {
         let time = |us| (us > 0).then(|| Duration::from_micros(us));
         Latency { rtt: time(rtt_us), disk: time(disk_us) }
     }
@@ -38,14 +38,14 @@ impl Latency {
 
 /// Round-trip times of the most recent heartbeats to one leader.
 #[derive(Default)]
-pub struct RoundTrips {
+pub(crate) struct RoundTrips {
     to: Option<NodeId>,
     kept: VecDeque<Duration>,
 }
 
 impl RoundTrips {
     /// Records a round trip. A change of leader discards the earlier samples.
-    pub fn note(&mut self, to: NodeId, took: Duration) {
+    pub(crate) fn note(&mut self, to: NodeId, took: Duration) {
         if self.to != Some(to) {
             *self = RoundTrips { to: Some(to), kept: VecDeque::new() };
         }
@@ -56,7 +56,7 @@ impl RoundTrips {
     }
 
     /// Returns the minimum, once there are enough samples to outlast a burst of load.
-    pub fn quickest(&self, to: NodeId) -> Option<Duration> {
+    pub(crate) fn quickest(&self, to: NodeId) -> Option<Duration> {
         let enough = self.to == Some(to) && self.kept.len() == RTTS_KEPT;
         if enough { self.kept.iter().min().copied() } else { None }
     }
@@ -70,7 +70,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(250);
 pub(crate) struct TimerDelays(VecDeque<Duration>);
 
 impl TimerDelays {
-    pub fn record(&mut self, delay: Duration) {
+    pub(crate) fn record(&mut self, delay: Duration) {
         if self.0.len() == RTTS_KEPT {
             self.0.pop_front();
         }
@@ -78,7 +78,7 @@ impl TimerDelays {
     }
 
     /// The median, unless a busy machine explains it. Missing samples count as zero.
-    pub fn usual_pause(&self) -> Option<Duration> {
+    pub(crate) fn usual_pause(&self) -> Option<Duration> {
         let mut longest_first = Vec::from_iter(self.0.iter().copied());
         longest_first.sort_unstable_by(|a, b| b.cmp(a));
         longest_first.get(RTTS_KEPT / 2).copied().filter(|median| *median >= PAUSE_MIN)
@@ -86,7 +86,7 @@ impl TimerDelays {
 }
 
 /// Returns the nodes that are slow compared with their region, or slow in absolute terms.
-pub fn find_slow_nodes(nodes: &[(NodeId, Region, Latency)]) -> BTreeSet<NodeId> {
+pub(crate) fn find_slow_nodes(nodes: &[(NodeId, Region, Latency)]) -> BTreeSet<NodeId> {
     let mut regions = BTreeMap::<&Region, Vec<(NodeId, Latency)>>::new();
     for (id, region, pace) in nodes {
         regions.entry(region).or_default().push((*id, *pace));

@@ -17,12 +17,12 @@ pub(super) struct StorePoll {
 }
 
 impl StorePoll {
-    pub fn every(every: Duration) -> Self {
+    pub(crate) fn every(every: Duration) -> Self {
         StorePoll { every, ..StorePoll::default() }
     }
 
     /// Returns whether a check is due. If so, it counts as started.
-    pub fn start_check(&mut self, now: Instant) -> bool {
+    pub(crate) fn start_check(&mut self, now: Instant) -> bool {
         let backoff = |since: Instant| ((now - since) / OUTAGE_FRACTION).min(FAILING_PAUSE_MAX);
         let pause = self.failing_since.map_or(self.every, backoff).min(self.every);
         let is_due = self.checked.is_none_or(|at| now - at >= pause);
@@ -33,7 +33,7 @@ impl StorePoll {
     }
 
     /// Records whether the store works.
-    pub fn record(&mut self, works: bool, now: Instant) {
+    pub(crate) fn record(&mut self, works: bool, now: Instant) {
         self.failing_since = (!works).then(|| self.failing_since.unwrap_or(now));
     }
 }

@@ -72,7 +72,11 @@ pub(crate) struct LockWorker {
 }
 
 impl LockWorker {
-    pub fn new(ctx: Arc<NodeContext>, reports: Arc<Reports>, bucket: Arc<VersionedBucket>) -> Option<Self> {
+    pub(crate) fn new(
+        ctx: Arc<NodeContext>,
+        reports: Arc<Reports>,
+        bucket: Arc<VersionedBucket>,
+    ) -> Option<Self> {
         let period = bucket.period()?;
         ctx.store.object_locks.status.send_modify(|status| status.period_ms = period.as_ms());
         Some(LockWorker {

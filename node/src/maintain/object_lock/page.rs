@@ -33,7 +33,7 @@ impl Outcome {
         Outcome { until_ms: Some(until_ms), error, ..Outcome::default() }
     }
 
-    pub fn merge(self, other: Outcome) -> Self {
+    pub(crate) fn merge(self, other: Outcome) -> Self {
         Outcome {
             until_ms: self.until_ms.into_iter().chain(other.until_ms).min(),
             error: self.error.or(other.error),
@@ -65,7 +65,7 @@ pub(super) struct Page<'a> {
 }
 
 impl<'a> Page<'a> {
-    pub fn new(worker: &'a LockWorker, may_delete: bool) -> Result<Self, WorkFailed> {
+    pub(crate) fn new(worker: &'a LockWorker, may_delete: bool) -> Result<Self, WorkFailed> {
         let view = worker.ctx.view()?;
         let now_ms = worker.bucket.now_ms()?;
         let target_ms = worker.bucket.lock_until_ms()?;
@@ -82,7 +82,7 @@ impl<'a> Page<'a> {
     }
 
     /// A failure for one name does not stop the others.
-    pub async fn maintain(&self, names: Versions) -> Outcome {
+    pub(crate) async fn maintain(&self, names: Versions) -> Outcome {
         let each = stream::iter(names)
             .map(|(name, versions)| async move { self.maintain_name(&name, &versions).await });
         let mut each = each.buffer_unordered(NAMES_IN_FLIGHT);

@@ -29,24 +29,24 @@ pub(super) struct BudgetGate {
 }
 
 impl BudgetGate {
-    pub fn new(budgets: SharedBudgets) -> Self {
+    pub(crate) fn new(budgets: SharedBudgets) -> Self {
         *budgets.lock() = Budgets::new(Instant::now());
         BudgetGate { budgets, deferred: Vec::new(), deferred_by: None, blocked: None, needs_rescan: false }
     }
 
     /// Applies the current limits.
-    pub fn set_limits(&mut self, limits: Upkeep) {
+    pub(crate) fn set_limits(&mut self, limits: Upkeep) {
         self.needs_rescan |= self.budgets.lock().limit(limits, Instant::now()) && !self.deferred.is_empty();
     }
 
     /// Starts a round of calls to [`BudgetGate::admit`].
-    pub fn begin_round(&mut self) {
+    pub(crate) fn begin_round(&mut self) {
         self.blocked = None;
     }
 
     /// Takes the first task that may start off the queue, and charges its `estimate`d traffic.
     /// Tasks for which `is_busy` holds are skipped.
-    pub fn admit(
+    pub(crate) fn admit(
         &mut self,
         queue: &mut VecDeque<Rebuild>,
         is_busy: impl Fn(&Rebuild) -> bool,
@@ -84,7 +84,7 @@ impl BudgetGate {
 
     /// Replaces the charge for a finished task by its `actual` traffic. A failed task has none and
     /// is charged the `made` bytes that it got to, on every link: regions send in lockstep.
-    pub fn settle(&mut self, expected: &Traffic, actual: Option<Traffic>, made: u64) {
+    pub(crate) fn settle(&mut self, expected: &Traffic, actual: Option<Traffic>, made: u64) {
         let actual = actual.unwrap_or_else(|| {
             let links = expected.links.keys().map(|link| (link.clone(), made)).collect();
             Traffic { to: expected.to, bytes: made, links }
@@ -93,36 +93,36 @@ impl BudgetGate {
     }
 
     /// Whether this traffic has to wait for the next day.
-    pub fn exceeds_daily_limit(&mut self, traffic: &Traffic) -> bool {
+    pub(crate) fn exceeds_daily_limit(&mut self, traffic: &Traffic) -> bool {
         self.budgets.lock().check_day(traffic).is_err()
     }
 
     /// Defers a task, or drops it if too many are deferred. A later scan finds it again.
-    pub fn defer(&mut self, task: Rebuild) {
+    pub(crate) fn defer(&mut self, task: Rebuild) {
         if self.deferred.len() < REBUILDS_QUEUED_MAX {
             self.deferred.push(task);
         }
     }
 
-    pub fn truncate_deferred(&mut self, len: usize) {
+    pub(crate) fn truncate_deferred(&mut self, len: usize) {
         self.deferred.truncate(len);
     }
 
-    pub fn deferred(&self) -> &[Rebuild] {
+    pub(crate) fn deferred(&self) -> &[Rebuild] {
         &self.deferred
     }
 
     /// The limit that blocked a task in the current round.
-    pub fn blocked(&self) -> Option<&BudgetExceeded> {
+    pub(crate) fn blocked(&self) -> Option<&BudgetExceeded> {
         self.blocked.as_ref()
     }
 
     /// The limit that queued or deferred tasks are waiting for.
-    pub fn reason(&self) -> Option<&BudgetExceeded> {
+    pub(crate) fn reason(&self) -> Option<&BudgetExceeded> {
         self.blocked().or(self.deferred_by.as_ref().filter(|_| !self.deferred.is_empty()))
     }
 
-    pub fn spent_micros(&self) -> u64 {
+    pub(crate) fn spent_micros(&self) -> u64 {
         self.budgets.lock().spent_micros()
     }
 }

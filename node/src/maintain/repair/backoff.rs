@@ -22,11 +22,11 @@ struct Delay {
 
 impl Backoff {
     /// Whether the task must not be retried yet.
-    pub fn delays(&self, task: &Rebuild, now: Instant) -> bool {
+    pub(crate) fn delays(&self, task: &Rebuild, now: Instant) -> bool {
         self.0.get(&key(task)).is_some_and(|delay| delay.retry_at > now)
     }
 
-    pub fn record_failure(&mut self, task: &Rebuild, now: Instant) {
+    pub(crate) fn record_failure(&mut self, task: &Rebuild, now: Instant) {
         let pause_ms = self.0.get(&key(task)).map_or(REBUILD_PAUSE_MIN_MS, |delay| delay.next_pause_ms);
         let retry_at = now + Duration::from_millis(pause_ms);
         let pause_max_ms = if is_unreadable(task) { FUTILE_READ_PAUSE_MAX_MS } else { REBUILD_PAUSE_MAX_MS };
@@ -34,12 +34,12 @@ impl Backoff {
         self.0.insert(key(task), Delay { retry_at, next_pause_ms });
     }
 
-    pub fn record_success(&mut self, task: &Rebuild) {
+    pub(crate) fn record_success(&mut self, task: &Rebuild) {
         self.0.remove(&key(task));
     }
 
     /// Forgets tasks that have not failed again within one more pause.
-    pub fn expire(&mut self, now: Instant) {
+    pub(crate) fn expire(&mut self, now: Instant) {
         self.0.retain(|_, delay| delay.retry_at + Duration::from_millis(delay.next_pause_ms) > now);
     }
 }

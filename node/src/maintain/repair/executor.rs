@@ -22,7 +22,7 @@ use std::sync::atomic::AtomicU64;
 
 /// The cross-region traffic and outcome of a finished task.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Moved {
+pub(crate) struct Moved {
     /// The region of the target node.
     pub to: Region,
     /// Bytes received from each other region.
@@ -37,7 +37,7 @@ pub struct Moved {
 
 impl Moved {
     /// The traffic to charge to the budgets.
-    pub fn load(&self, task: &Rebuild) -> Traffic {
+    pub(crate) fn load(&self, task: &Rebuild) -> Traffic {
         let link = |(from, bytes): (&Region, &u64)| ((from.clone(), self.to.clone()), *bytes);
         let bytes = if self.kept { 0 } else { task.bytes };
         Traffic { to: task.to, bytes, links: self.crossed.iter().map(link).collect() }

@@ -12,7 +12,7 @@ use farshore_proto::shard_client::Ranges;
 use std::sync::Arc;
 
 /// A [`ShardIo`] that bypasses the network for this node's own shards.
-pub struct LocalShardIo {
+pub(crate) struct LocalShardIo {
     own: NodeId,
     store: Arc<ShardStore>,
     reports: Arc<Reports>,
@@ -21,7 +21,12 @@ pub struct LocalShardIo {
 
 impl LocalShardIo {
     /// Serves the shards of `own` from `store` and all others through `remote`.
-    pub fn new(own: NodeId, store: Arc<ShardStore>, reports: Arc<Reports>, remote: Arc<dyn ShardIo>) -> Self {
+    pub(crate) fn new(
+        own: NodeId,
+        store: Arc<ShardStore>,
+        reports: Arc<Reports>,
+        remote: Arc<dyn ShardIo>,
+    ) -> Self {
         LocalShardIo { own, store, reports, remote }
     }
 

@@ -7,10 +7,6 @@
 
 mod admission;
 mod backoff;
-/// The budgets, which repair shares with compaction and exports.
-pub mod budget {
-    pub use crate::maintain::budgets::*;
-}
 pub mod executor;
 pub mod local_io;
 mod rebalancer;

@@ -26,7 +26,7 @@ pub(super) struct Rebalancer<'a> {
 
 impl Rebalancer<'_> {
     /// Returns the next moves, limited to those for which `may_start` holds.
-    pub async fn plan(
+    pub(crate) async fn plan(
         &self,
         now: Instant,
         may_start: impl Fn(&Rebuild) -> bool,

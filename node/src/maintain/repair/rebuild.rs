@@ -26,11 +26,11 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 /// Looks up the region of a node.
-pub type RegionOf<'a> = &'a (dyn Fn(NodeId) -> Option<Region> + Send + Sync);
+pub(crate) type RegionOf<'a> = &'a (dyn Fn(NodeId) -> Option<Region> + Send + Sync);
 
 /// Why a rebuild failed.
 #[derive(Debug, thiserror::Error)]
-pub enum BuildFailed {
+pub(crate) enum BuildFailed {
     /// The order does not match the stripe as this node would encode it.
     #[error("the stripe uses an encoding that this node does not support")]
     Order,
@@ -79,7 +79,7 @@ impl From<StoreError> for Failed {
 
 impl Builder {
     /// Creates a builder that writes to `store`.
-    pub fn new(
+    pub(crate) fn new(
         cluster: ClusterId,
         (own, home): (NodeId, Region),
         store: Arc<ShardStore>,
@@ -96,7 +96,7 @@ impl Builder {
     }
 
     /// Streams the partial sum of equally long shards to a remote builder.
-    pub async fn sum(&self, terms: Vec<Term>) -> SumPieces {
+    pub(crate) async fn sum(&self, terms: Vec<Term>) -> SumPieces {
         let permit = self.relayed.clone().acquire_owned().await;
         let permit = permit.expect("the semaphore is never closed");
         let pieces = pieces(self.io.clone(), self.compute.clone(), terms);
@@ -112,7 +112,7 @@ impl Builder {
 
     /// Rebuilds the shard, which is durable on return. `made` receives the bytes written so far.
     /// Cancel-safe.
-    pub async fn build(
+    pub(crate) async fn build(
         &self,
         order: &BuildOrder,
         region_of: RegionOf<'_>,

@@ -44,7 +44,7 @@ const RATE_PAUSE: Duration = Duration::from_millis(100);
 type Outcome = (Rebuild, Result<Moved, WorkFailed>, u64, Duration);
 
 /// The leader's worker that schedules repair, drains and rebalancing.
-pub struct RepairScheduler {
+pub(crate) struct RepairScheduler {
     ctx: Arc<NodeContext>,
     health: FailureDetector,
     orders: Arc<GrpcShards>,

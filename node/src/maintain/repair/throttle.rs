@@ -13,23 +13,23 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 pub struct Foreground(AtomicUsize);
 
 /// A guard that counts as one client transfer until it is dropped.
-pub struct Served(Arc<Foreground>);
+pub(crate) struct Served(Arc<Foreground>);
 
 impl Foreground {
     /// Registers a client transfer.
-    pub fn serve(self: &Arc<Self>) -> Served {
+    pub(crate) fn serve(self: &Arc<Self>) -> Served {
         self.0.fetch_add(1, Ordering::Relaxed);
         Served(self.clone())
     }
 
     /// Whether any client transfer is in progress.
-    pub fn is_busy(&self) -> bool {
+    fn is_busy(&self) -> bool {
         self.0.load(Ordering::Relaxed) > 0
     }
 
     /// Pauses background work after a piece that lasted `took`, if clients are being served.
     /// Cancel-safe.
-    pub async fn yield_to_clients(&self, took: Duration) {
+    pub(crate) async fn yield_to_clients(&self, took: Duration) {
         if self.is_busy() {
             tokio::time::sleep(took.min(PAUSE_MAX)).await;
         }

@@ -26,7 +26,7 @@ pub struct Throughput {
 
 /// The work done in the last minute.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Recent {
+pub(crate) struct Recent {
     /// Shards rebuilt.
     pub shards: u64,
     /// Bytes rebuilt.
@@ -37,7 +37,7 @@ pub struct Recent {
 
 impl Throughput {
     /// Starts or continues a busy period.
-    pub fn begin(&mut self, now: Instant) {
+    pub(crate) fn begin(&mut self, now: Instant) {
         if self.since.is_none() && self.steps.iter().all(|(began, ..)| now >= *began + RECENT) {
             self.from = Some(now);
         }
@@ -45,7 +45,7 @@ impl Throughput {
     }
 
     /// Records a rebuilt shard of this size.
-    pub fn note(&mut self, bytes: u64, now: Instant) {
+    pub(crate) fn note(&mut self, bytes: u64, now: Instant) {
         self.bytes += bytes;
         match self.steps.back_mut() {
             Some((began, shards, sum)) if now < *began + STEP => {
@@ -57,18 +57,18 @@ impl Throughput {
     }
 
     /// Ends the busy period.
-    pub fn pause(&mut self, now: Instant) {
+    pub(crate) fn pause(&mut self, now: Instant) {
         let since = self.since.take();
         self.busy += since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since));
     }
 
     /// Total busy time up to `now`.
-    pub fn busy(&self, now: Instant) -> Duration {
+    pub(crate) fn busy(&self, now: Instant) -> Duration {
         self.busy + self.since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
     }
 
     /// Returns the work done in the last minute.
-    pub fn recent(&self, now: Instant) -> Recent {
+    pub(crate) fn recent(&self, now: Instant) -> Recent {
         let within = self.from.map_or(RECENT, |from| now.saturating_duration_since(from).min(RECENT));
         let fresh = self.steps.iter().filter(|(began, ..)| now < *began + RECENT);
         fresh.fold(Recent { within, ..Recent::default() }, |sum, (_, shards, bytes)| Recent {

@@ -24,7 +24,7 @@ const STRIPES_AT_ONCE: usize = 16;
 const ATTEMPTS: u8 = 5;
 
 /// The leader's worker that verifies moved stripes.
-pub struct MoveVerifier {
+pub(crate) struct MoveVerifier {
     ctx: Arc<NodeContext>,
     /// For each stripe with bad shards: the attempts so far and the time of the next.
     short: BTreeMap<(Subject, PackNo), (u8, Instant)>,

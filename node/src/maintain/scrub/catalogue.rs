@@ -15,7 +15,7 @@ use tokio::time::Instant;
 const READ_PAUSE_FACTOR: u32 = 10;
 
 /// The worker that scrubs the replica. Each start of the node begins a new pass.
-pub struct CatalogueScrubber {
+pub(crate) struct CatalogueScrubber {
     ctx: Arc<NodeContext>,
     pass: Option<ImageWriter>,
     hash: StateHash,

@@ -53,7 +53,7 @@ pub(crate) struct ExportWatcher {
 }
 
 impl ExportWatcher {
-    pub fn new(ctx: Arc<NodeContext>) -> Self {
+    pub(crate) fn new(ctx: Arc<NodeContext>) -> Self {
         ExportWatcher { ctx }
     }
 

@@ -62,7 +62,7 @@ pub(crate) struct StoreLister {
 }
 
 impl StoreLister {
-    pub fn new(ctx: Arc<NodeContext>, reports: Arc<Reports>, stop: Stop) -> Self {
+    pub(crate) fn new(ctx: Arc<NodeContext>, reports: Arc<Reports>, stop: Stop) -> Self {
         StoreLister { ctx, reports, compared: false, stop }
     }
 

@@ -22,7 +22,7 @@ const CHECKS: u8 = 3;
 const RECHECK_AFTER: Duration = Duration::from_millis(1_500);
 
 /// The worker that rechecks suspects and reports bad shards to the catalogue.
-pub struct SuspectReporter {
+pub(crate) struct SuspectReporter {
     ctx: Arc<NodeContext>,
     reports: Arc<Reports>,
     /// Round-robin cursor, so that an unresolved suspect does not block the others.

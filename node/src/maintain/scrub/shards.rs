@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 /// Progress of a scrub pass.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Progress {
+pub(crate) struct Progress {
     /// Shards checked so far.
     pub checked: u64,
     /// Shards stored when the pass began.
@@ -37,7 +37,7 @@ pub struct Progress {
 
 /// What is wrong with a shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Fault {
+pub(crate) enum Fault {
     /// Stored, but corrupt.
     Bad,
     /// Recorded on this node, but not stored.
@@ -167,7 +167,7 @@ pub(super) fn recorded_at(pack: &PackRecord, node: NodeId) -> impl Iterator<Item
 /// A pass skips shards verified in the last half of the period, takes three eighths of the period,
 /// and is followed by a pause of at most one eighth. So every shard is read within the period. The
 /// cursor is stored, or a machine that often restarts would never reach the last shards.
-pub struct ShardScrubber {
+pub(crate) struct ShardScrubber {
     ctx: Arc<NodeContext>,
     reports: Arc<Reports>,
     after: Option<ShardId>,

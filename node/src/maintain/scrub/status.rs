@@ -9,7 +9,7 @@ use farshore_core::limits::PAGE_ROWS_MAX;
 
 /// How much of this node's data has been scrubbed recently.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct ScrubStatus {
+pub(crate) struct ScrubStatus {
     /// Number of stored shards.
     pub shards: u64,
     /// Their size in bytes.

@@ -30,7 +30,7 @@ impl Reports {
 
     /// Adds a suspect that a remote caller requested. Callers can request shards that never
     /// existed, so these may fill only half of the set.
-    pub fn suspect_asked(&self, shard: ShardId) {
+    pub(crate) fn suspect_asked(&self, shard: ShardId) {
         self.note(shard, REPORTS_QUEUED_MAX / 2);
     }
 
@@ -47,7 +47,7 @@ impl Reports {
 
     /// Returns the next suspect after `last` by id, wrapping around. It stays until it is
     /// `settled`.
-    pub fn next(&self, last: Option<ShardId>) -> Option<ShardId> {
+    pub(crate) fn next(&self, last: Option<ShardId>) -> Option<ShardId> {
         let waiting = self.waiting.lock().expect("lock poisoned");
         let later = last.and_then(|last| waiting.range((Bound::Excluded(last), Bound::Unbounded)).next());
         later.or(waiting.first()).copied()
@@ -59,17 +59,12 @@ impl Reports {
     }
 
     /// Number of queued suspects.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.waiting.lock().expect("lock poisoned").len()
     }
 
-    /// Whether no suspect is queued.
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
     /// Number of locally found suspects that were dropped because the set was full.
-    pub fn dropped(&self) -> u64 {
+    pub(crate) fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
 
@@ -83,7 +78,7 @@ impl Reports {
     }
 
     /// Counts a suspect that was confirmed bad.
-    pub fn found_bad(&self) {
+    pub(crate) fn found_bad(&self) {
         self.found.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -93,7 +88,7 @@ impl Reports {
     }
 
     /// Returns when a suspect may be queued. Cancel-safe: an unconsumed notification is kept.
-    pub async fn arrived(&self) {
+    pub(crate) async fn arrived(&self) {
         self.arrived.notified().await;
     }
 }

@@ -22,18 +22,21 @@ pub(super) struct AsOfDisk {
 }
 
 impl AsOfDisk {
-    pub fn new(bucket: Arc<VersionedBucket>, versions: Versions, at_ms: Option<u64>) -> Self {
+    pub(crate) fn new(bucket: Arc<VersionedBucket>, versions: Versions, at_ms: Option<u64>) -> Self {
         AsOfDisk { bucket, versions, at_ms, chosen: Mutex::default() }
     }
 
     /// The versions and markers that existed at the time, the oldest first.
-    pub fn earlier<'a>(&self, versions: &'a [Version]) -> impl DoubleEndedIterator<Item = &'a Version> {
+    pub(crate) fn earlier<'a>(
+        &self,
+        versions: &'a [Version],
+    ) -> impl DoubleEndedIterator<Item = &'a Version> {
         versions.iter().filter(|version| self.at_ms.is_none_or(|at_ms| version.created_ms <= at_ms))
     }
 
     /// The versions that may be the shard, the oldest first. Anyone can add and remove delete
     /// markers, so they are ignored.
-    pub fn candidates<'a>(&self, versions: &'a [Version]) -> Vec<&'a Version> {
+    pub(crate) fn candidates<'a>(&self, versions: &'a [Version]) -> Vec<&'a Version> {
         let mut candidates = Vec::<&Version>::new();
         for version in
             self.earlier(versions).filter(|version| version.size.is_some() && !is_tombstone(version))
@@ -46,7 +49,7 @@ impl AsOfDisk {
     }
 
     /// Whether a rollback had hidden the shard. It can still be read, in case the tombstone is forged.
-    pub fn is_rolled_back(&self, versions: &[Version]) -> bool {
+    pub(crate) fn is_rolled_back(&self, versions: &[Version]) -> bool {
         let written: Vec<&Version> =
             self.earlier(versions).filter(|version| version.size.is_some()).collect();
         let Some(at) = self.at_ms.and(written.iter().rposition(|version| is_tombstone(version))) else {
@@ -62,7 +65,7 @@ impl AsOfDisk {
     }
 
     /// The node's prefix and the id of each shard that is not rolled back, and when it was first written.
-    pub fn shards(&self) -> impl Iterator<Item = (&str, ShardId, u64)> {
+    pub(crate) fn shards(&self) -> impl Iterator<Item = (&str, ShardId, u64)> {
         self.versions.iter().filter(|(_, versions)| !self.is_rolled_back(versions)).filter_map(
             |(name, versions)| {
                 let (prefix, id) = shard_at(name)?;
@@ -73,7 +76,7 @@ impl AsOfDisk {
 
     /// The prefixes of the nodes. The oldest shard tells whether the store itself is one, since a
     /// planted shard must not hide the real nodes.
-    pub fn prefixes(&self) -> Vec<String> {
+    pub(crate) fn prefixes(&self) -> Vec<String> {
         let is_node =
             self.shards().min_by_key(|(.., at_ms)| *at_ms).is_some_and(|(prefix, ..)| prefix.is_empty());
         let prefixes: BTreeSet<&str> = self.shards().map(|(prefix, ..)| prefix).collect();
@@ -81,7 +84,7 @@ impl AsOfDisk {
     }
 
     /// The version that is read. A shard's name stands for its bytes, so that is the oldest intact one.
-    pub async fn resolve(&self, name: &str) -> io::Result<Option<Version>> {
+    pub(crate) async fn resolve(&self, name: &str) -> io::Result<Option<Version>> {
         let Some(((_, id), versions)) = shard_at(name).zip(self.versions.get(name)) else { return Ok(None) };
         let candidates = self.candidates(versions);
         let known = self.chosen.lock().expect("lock poisoned").get(name).cloned();

@@ -104,14 +104,6 @@ pub async fn has_older_shards(bucket: &VersionedBucket) -> bool {
     false
 }
 
-/// Like [`super::open_history`], for the catalogue that was the newest at the stores' time.
-pub fn open(
-    stores: &[PastStore],
-    history: Option<String>,
-) -> BoxFuture<'static, Result<(Offline, Forks), OfflineError>> {
-    Loader::default().open_as_of(stores, history)
-}
-
 impl Loader {
     /// See [`open`].
     pub fn open_as_of(

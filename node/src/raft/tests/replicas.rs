@@ -40,7 +40,7 @@ impl HeartbeatSink for NoHeartbeats {
     }
 }
 
-pub fn tuning() -> RaftTuning {
+pub(crate) fn tuning() -> RaftTuning {
     RaftTuning {
         heartbeat_ms: 100,
         election_min_ms: 500,
@@ -52,7 +52,7 @@ pub fn tuning() -> RaftTuning {
 }
 
 /// The state that survives a node's restart: its key, stores and address.
-pub struct TestMachine {
+pub(crate) struct TestMachine {
     pub id: NodeId,
     pub tls: Arc<Tls>,
     pub addr: String,
@@ -63,17 +63,17 @@ pub struct TestMachine {
 }
 
 /// A running node.
-pub struct Node {
+pub(crate) struct Node {
     pub raft: Consensus,
     stop: oneshot::Sender<()>,
     serving: JoinHandle<()>,
 }
 
-pub fn memory() -> Arc<dyn Net> {
+pub(crate) fn memory() -> Arc<dyn Net> {
     Arc::new(MemoryNet::default())
 }
 
-pub fn machines(n: usize, net: Arc<dyn Net>) -> Vec<TestMachine> {
+pub(crate) fn machines(n: usize, net: Arc<dyn Net>) -> Vec<TestMachine> {
     let clock = VirtualClock::default();
     let validity = Validity::days(clock.now_ms(), 1);
     let authority = Authority::create(ClusterId([7; 16]), validity).unwrap();
@@ -97,7 +97,11 @@ pub fn machines(n: usize, net: Arc<dyn Net>) -> Vec<TestMachine> {
 
 impl TestMachine {
     /// Opens the stores and starts the replica, without listening.
-    pub async fn open(&self, all: &[TestMachine], tuning: RaftTuning) -> Result<Consensus, RaftStoreError> {
+    pub(crate) async fn open(
+        &self,
+        all: &[TestMachine],
+        tuning: RaftTuning,
+    ) -> Result<Consensus, RaftStoreError> {
         let host = Host {
             disk: Arc::new(self.disk.clone()),
             kv: Arc::new(NoStorage),
@@ -114,7 +118,7 @@ impl TestMachine {
         let identity = PeerIdentity::new(claim, host.disk.clone());
         Consensus::start(&host, self.id, catalogue, self.kv.clone(), peers, identity, tuning).await
     }
-    pub async fn start(&self, all: &[TestMachine], tuning: RaftTuning) -> Node {
+    pub(crate) async fn start(&self, all: &[TestMachine], tuning: RaftTuning) -> Node {
         let raft = self.open(all, tuning).await.unwrap();
         // These tests send no node heartbeats, so supply the other clocks directly.
         all.iter().for_each(|machine| raft.note_clock(machine.id, self.clock.now_ms()));
@@ -141,22 +145,22 @@ impl TestMachine {
 
 impl Node {
     /// Returns once the listener is closed, so that the machine can start again at once.
-    pub async fn kill(self) {
+    pub(crate) async fn kill(self) {
         drop(self.stop);
         self.raft.shutdown().await;
         self.serving.await.unwrap();
     }
-    pub async fn put(&self, machine: &TestMachine, n: usize) -> Result<Reply, ConsensusError> {
+    pub(crate) async fn put(&self, machine: &TestMachine, n: usize) -> Result<Reply, ConsensusError> {
         self.raft.propose(Command::PutNode { node: machine.record(n) }).await
     }
-    pub fn state(&self) -> (u64, String) {
+    pub(crate) fn state(&self) -> (u64, String) {
         let view = self.raft.catalogue().view().unwrap();
         (view.applied(), view.state_hash().to_string())
     }
 }
 
 /// Polls for ten seconds of virtual time.
-pub async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
+pub(crate) async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     for _ in 0..200 {
         if holds() {
             return;
@@ -168,7 +172,7 @@ pub async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
 
 /// A network with limited bandwidth and extra latency on responses.
 #[derive(Default)]
-pub struct SlowNet {
+pub(crate) struct SlowNet {
     pub bytes_per_ms: usize,
     pub answer_ms: usize,
     pub inner: MemoryNet,

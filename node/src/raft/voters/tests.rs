@@ -27,8 +27,8 @@ fn chosen(nodes: &[NodeRecord], voters: &[u64]) -> Vec<u64> {
 #[test]
 fn the_only_voter_keeps_leading_while_it_sends_the_catalogue_to_others() {
     let nodes = [node(1, "a/a", Up), node(2, "b/b", Up), NodeRecord { capacity: 0, ..node(3, "c/c", Up) }];
-    assert_eq!(next_voters(&nodes, &ids(&[1]), &ids(&[1, 3])), None);
-    assert_eq!(next_voters(&nodes, &ids(&[1]), &ids(&[1, 2, 3])), Some(ids(&[1, 2])));
+    assert_eq!(next_voters_for(&[], &nodes, &ids(&[1]), &ids(&[1, 3])), None);
+    assert_eq!(next_voters_for(&[], &nodes, &ids(&[1]), &ids(&[1, 2, 3])), Some(ids(&[1, 2])));
 }
 
 #[test]
@@ -267,7 +267,7 @@ proptest! {
         let wanted = choose_voters(&nodes, &voters, &fresh);
         let mut now = voters.clone();
         let mut steps = 0;
-        while let Some(next) = next_voters(&nodes, &now, &fresh) {
+        while let Some(next) = next_voters_for(&[], &nodes, &now, &fresh) {
             let came: Vec<_> = next.difference(&now).copied().collect();
             let went: Vec<_> = now.difference(&next).copied().collect();
             prop_assert!(came.len() <= 1 && went.len() <= 1);

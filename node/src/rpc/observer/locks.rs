@@ -29,7 +29,7 @@ struct Count {
 
 impl Coverage {
     /// The stripes with fewer than k shards on the `locked` nodes. `None` until they are counted.
-    pub async fn unprotected(&self, view: View, locked: BTreeSet<NodeId>) -> Option<u64> {
+    pub(crate) async fn unprotected(&self, view: View, locked: BTreeSet<NodeId>) -> Option<u64> {
         if view.counts().packs <= STATUS_PACKS_AT_ONCE_MAX {
             return count(&view, &locked).await.ok();
         }

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 pub(super) struct Outages(Mutex<BTreeMap<NodeId, (Outage, Instant)>>);
 
 impl Outages {
-    pub fn note(&self, node: NodeId, outage: Outage) {
+    pub(crate) fn note(&self, node: NodeId, outage: Outage) {
         let mut reports = self.0.lock().expect("lock poisoned");
         reports.remove(&node);
         if (outage.is_full || outage.is_unmounted) && reports.len() < NODES_MAX {
@@ -23,7 +23,7 @@ impl Outages {
         }
     }
 
-    pub fn list(&self, ctx: &NodeContext) -> Result<Vec<Outage>, CatalogueError> {
+    pub(crate) fn list(&self, ctx: &NodeContext) -> Result<Vec<Outage>, CatalogueError> {
         let nodes = ctx.view()?.nodes()?;
         let silent = nodes.iter().filter(|node| !matches!(node.state, NodeState::Up | NodeState::Retired));
         Ok(silent.filter_map(|node| self.of(ctx, node)).collect())

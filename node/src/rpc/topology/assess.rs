@@ -152,7 +152,7 @@ fn last_copies(
 }
 
 impl Assessment {
-    pub fn into_wire(self, epoch: u64, changes: Vec<Change>) -> PlanTopologyReply {
+    pub(crate) fn into_wire(self, epoch: u64, changes: Vec<Change>) -> PlanTopologyReply {
         let Assessment { nodes, preview, policies, refused, price_micros } = self;
         let stored = nodes.into_iter().filter_map(|node| {
             let (before, after) = preview.stored.get(&node.id).copied()?;

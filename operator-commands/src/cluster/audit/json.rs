@@ -48,7 +48,7 @@ pub(super) struct Record {
 }
 
 impl Output {
-    pub fn event(record: &EventRecord) -> Self {
+    pub(crate) fn event(record: &EventRecord) -> Self {
         Output::AuditRecord(Box::new(Record {
             seq: record.seq,
             time: rfc3339(record.time_ms),
@@ -62,7 +62,7 @@ impl Output {
         }))
     }
 
-    pub fn record(record: &AuditRecord) -> Self {
+    pub(crate) fn record(record: &AuditRecord) -> Self {
         let entry = &record.entry;
         Output::AuditRecord(Box::new(Record {
             seq: entry.seq,

@@ -52,7 +52,7 @@ impl Listed {
 }
 
 /// Lists the records, or checks the chain.
-pub async fn run(args: &AuditArgs, global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn run(args: &AuditArgs, global: &Global) -> Result<u8, Exit> {
     let noted = args.head.as_deref().map(str::parse::<AuditHead>).transpose().map_err(Exit::failure)?;
     let client = connect(global).await?;
     if args.verify || noted.is_some() {

@@ -12,7 +12,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 #[derive(Serialize, JsonSchema)]
-pub struct Json {
+pub(crate) struct Json {
     /// The health code.
     code: &'static str,
     /// The code's severity.
@@ -39,7 +39,7 @@ struct Finding {
 }
 
 impl Json {
-    pub fn new(code: Code, report: &Report) -> Self {
+    pub(crate) fn new(code: Code, report: &Report) -> Self {
         let about = code.about();
         let found: Vec<Finding> =
             report.found(code).map(|f| Finding { text: f.text.clone(), next: f.next.clone() }).collect();
@@ -55,7 +55,7 @@ impl Json {
     }
 }
 
-pub fn text(code: Code, report: &Report) -> String {
+pub(crate) fn text(code: Code, report: &Report) -> String {
     let about = code.about();
     let mut table = Table::new([left(""), wrapped("")]);
     table.row(["meaning", about.meaning]);

@@ -33,7 +33,7 @@ enum Output {
 }
 
 /// Tries the target as a health code, then as a node, then as a stripe.
-pub async fn run(args: &ExplainArgs, global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn run(args: &ExplainArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let target = args.target.trim();
     let (output, text) = if let Some(code) = Code::named(target) {

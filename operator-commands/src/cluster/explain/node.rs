@@ -14,7 +14,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 #[derive(Serialize, JsonSchema)]
-pub struct Json {
+pub(crate) struct Json {
     /// Node id, in hexadecimal.
     id: String,
     /// The node's name.
@@ -97,7 +97,7 @@ struct Repair {
 }
 
 /// The cluster's answer, with its optional parts unwrapped.
-pub struct Explanation {
+pub(crate) struct Explanation {
     reply: NodeExplained,
     status: NodeStatus,
     node: Node,
@@ -106,14 +106,14 @@ pub struct Explanation {
 }
 
 impl Explanation {
-    pub fn new(reply: NodeExplained) -> Self {
+    pub(crate) fn new(reply: NodeExplained) -> Self {
         let status = reply.status.clone().unwrap_or_default();
         let node = status.node.clone().unwrap_or_default();
         let state = NodeState::ALL.into_iter().find(|state| state.as_str() == node.state);
         Explanation { reply, status, node, state }
     }
 
-    pub fn json(&self) -> Json {
+    pub(crate) fn json(&self) -> Json {
         let Explanation { reply, status, node, .. } = self;
         Json {
             id: NodeId(node.id).to_string(),
@@ -157,7 +157,7 @@ impl Explanation {
         }
     }
 
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let Explanation { reply, status, node, .. } = self;
         let mut table = Table::new([left(""), wrapped("")]);
         if reply.stale {

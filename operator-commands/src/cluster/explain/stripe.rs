@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 #[derive(Serialize, JsonSchema)]
-pub struct Json {
+pub(crate) struct Json {
     /// Stripe id, in hexadecimal.
     stripe: String,
     /// Id of the pack that the stripe stores.
@@ -111,7 +111,7 @@ struct Rebuild {
 }
 
 impl Json {
-    pub fn new(found: &StripeExplained) -> Self {
+    pub(crate) fn new(found: &StripeExplained) -> Self {
         let scheme = found.scheme.unwrap_or_default();
         let rebuilds = found.repairs.iter();
         Json {
@@ -178,7 +178,7 @@ fn name(node: &Option<Node>) -> Option<String> {
     node.as_ref().map(|node| node.name.clone())
 }
 
-pub fn text(found: &StripeExplained) -> String {
+pub(crate) fn text(found: &StripeExplained) -> String {
     let stripe = hex(&found.stripe);
     let pack = hex(&found.pack);
     format!("stripe {stripe}\npack   {pack}\n\n{}\n\n{}\n", summary_table(found), shard_table(found))

@@ -41,7 +41,7 @@ pub(super) enum Output {
 }
 
 impl Output {
-    pub fn new(p: &Prediction) -> Self {
+    pub(crate) fn new(p: &Prediction) -> Self {
         let reply = &p.reply;
         let quorum = p.has_quorum();
         Output::WhatIf {

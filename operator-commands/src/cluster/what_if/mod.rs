@@ -11,7 +11,7 @@ use crate::monitor::what_if::text;
 use crate::output::{self, progress};
 use farshore_core::units::Bytes;
 
-pub async fn run(args: &WhatIfArgs, global: &Global) -> Result<u8, Exit> {
+pub(crate) async fn run(args: &WhatIfArgs, global: &Global) -> Result<u8, Exit> {
     let link_rate = args.line.parse::<Bytes>().map_err(|e| Exit::failure(format!("--line: {e}")))?.0;
     if link_rate == 0 {
         return Err(Exit::failure("--line must be greater than 0"));

@@ -4,7 +4,7 @@ use super::*;
 
 impl Model {
     /// Ordinals of chunks whose packs are there, and whether the pack is condemned.
-    pub fn present(&self, repo: RepoId) -> BTreeMap<u64, bool> {
+    pub(crate) fn present(&self, repo: RepoId) -> BTreeMap<u64, bool> {
         let of_repo = self.locations().filter(|((r, _), _)| *r == repo);
         of_repo
             .map(|(_, chunk)| (chunk.ordinal.0, self.condemned_packs.contains_key(&chunk.pack.0)))
@@ -12,7 +12,7 @@ impl Model {
     }
 
     /// Whether a snapshot, in the trash or not, references a chunk stored in this pack.
-    pub fn is_live(&self, no: PackNo) -> bool {
+    pub(crate) fn is_live(&self, no: PackNo) -> bool {
         let homed = |snapshot: &SnapshotRecord| {
             let live = roaring::RoaringTreemap::deserialize_from(&snapshot.live[..]).unwrap();
             self.locations().any(|((repo, _), chunk)| {
@@ -22,12 +22,12 @@ impl Model {
         self.snapshots.values().chain(self.trash.values()).any(homed)
     }
 
-    pub fn locations(&self) -> impl Iterator<Item = (&(RepoId, ChunkId), &ChunkRecord)> {
+    pub(crate) fn locations(&self) -> impl Iterator<Item = (&(RepoId, ChunkId), &ChunkRecord)> {
         self.chunks.iter().flat_map(|(key, all)| all.iter().map(move |chunk| (key, chunk)))
     }
 
     /// The expected result of a deduplication lookup.
-    pub fn offered(&self, repo: RepoId, id: ChunkId) -> Option<Ordinal> {
+    pub(crate) fn offered(&self, repo: RepoId, id: ChunkId) -> Option<Ordinal> {
         let is_all_well = self.under_target.is_empty()
             && self.condemned_packs.is_empty()
             && self.nodes.values().all(|node| node.state != NodeState::Lost);

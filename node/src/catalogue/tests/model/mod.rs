@@ -81,7 +81,7 @@ pub(super) fn malformed() -> Reply {
 }
 
 impl Model {
-    pub fn apply(&mut self, index: u64, proposal: &Proposal) -> Reply {
+    pub(crate) fn apply(&mut self, index: u64, proposal: &Proposal) -> Reply {
         self.advance_to(proposal.time_ms);
         let mut audit = std::mem::take(&mut self.audit);
         let before = self.clone();
@@ -323,7 +323,7 @@ impl Model {
         Reply::Done
     }
 
-    pub fn level(&self) -> u32 {
+    pub(crate) fn level(&self) -> u32 {
         1 + self.rises
     }
 
@@ -841,7 +841,7 @@ impl Model {
         self.packs.insert(pack.no.0, pack);
     }
 
-    pub fn held_by(&self, node: NodeId) -> Vec<(PackNo, u32)> {
+    pub(crate) fn held_by(&self, node: NodeId) -> Vec<(PackNo, u32)> {
         let mut held = Vec::new();
         for pack in self.packs.values() {
             let bits = pack

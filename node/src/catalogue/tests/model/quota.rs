@@ -7,7 +7,7 @@ use farshore_core::id::RepoId;
 const DAY: u64 = 24 * 60 * 60 * 1_000;
 
 impl Model {
-    pub fn bytes_of(&self, repo: RepoId) -> u64 {
+    pub(crate) fn bytes_of(&self, repo: RepoId) -> u64 {
         let mine = self.packs.values().filter(|pack| pack.repo == repo);
         let used = mine.filter(|pack| !self.condemned_packs.contains_key(&pack.no.0));
         used.map(|pack| pack.stripe.shard_len * pack.stripe.shards.len() as u64).sum()
