@@ -29,12 +29,8 @@ pub enum Case {
     Ignored,
 }
 
-pub mod local {
-    use super::{Case, os};
-
-    /// The case of a pattern that is typed on this system.
-    pub const LOCAL_CASE: Case = if os::IGNORES_CASE { Case::Ignored } else { Case::Kept };
-}
+/// The case of a pattern that is typed on this system.
+pub const LOCAL_CASE: Case = if os::IGNORES_CASE { Case::Ignored } else { Case::Kept };
 
 /// One pattern. It keeps only its text, because a list may have a million of them.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -160,7 +156,7 @@ pub(crate) fn relative_to(text: &[u8], root: &[u8]) -> Option<Vec<u8>> {
     let mut parts = names(text).peekable();
     for name in names(root) {
         let Some(part) = parts.next_if(|part| *part != b"**") else { break };
-        if part != name && !Pattern::parse(part, local::LOCAL_CASE).ok()?.matches(&[name]) {
+        if part != name && !Pattern::parse(part, LOCAL_CASE).ok()?.matches(&[name]) {
             return None;
         }
     }

@@ -1,5 +1,6 @@
 //! An in-memory cluster for unit tests and the fuzzer. It implements the real catalogue and shard
 //! traits, and tests can stop nodes and corrupt shards. Never part of a release build.
+#![expect(missing_docs, reason = "the names say it")]
 
 mod skip;
 

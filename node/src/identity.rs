@@ -117,6 +117,7 @@ impl Claim {
         Ok(publish(disk, file, IDENTITY_TEMP, IDENTITY_FILE).await?)
     }
 
+    /// The bytes of the identity file.
     pub fn encode(self) -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
         bytes.extend_from_slice(self.owner.cluster.as_bytes());
@@ -128,6 +129,7 @@ impl Claim {
         bytes
     }
 
+    /// Reads the output of [`Self::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Self, IdentityError> {
         let (body, sum) = bytes.split_at_checked(bytes.len().saturating_sub(SUM)).unwrap_or_default();
         if checksum(body) != *sum {

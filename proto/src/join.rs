@@ -220,10 +220,12 @@ fn malformed(error: impl fmt::Display) -> JoinError {
     JoinError::Odd(error.to_string())
 }
 
+/// Decodes a message of the exchange.
 pub fn read<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, JoinError> {
     toml::from_str(std::str::from_utf8(bytes).map_err(malformed)?).map_err(malformed)
 }
 
+/// Encodes a message of the exchange.
 pub fn written(message: &impl Serialize) -> Result<Vec<u8>, JoinError> {
     toml::to_string(message).map(String::into_bytes).map_err(malformed)
 }

@@ -180,6 +180,7 @@ impl Tls {
         self.expiring_clients.list(self.clock.now_ms())
     }
 
+    /// The credentials in use, without their private key.
     pub fn public_credentials(&self) -> Arc<Credentials> {
         self.configs().public
     }

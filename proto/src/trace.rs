@@ -53,6 +53,7 @@ fn current() -> Option<SpanContext> {
     span.is_valid().then_some(span)
 }
 
+/// The value of the `traceparent` header for a span.
 pub fn header(of: &SpanContext) -> String {
     format!("00-{}-{}-{:02x}", of.trace_id(), of.span_id(), of.trace_flags())
 }

@@ -1,4 +1,5 @@
 //! Gathers what the cluster and its machine know, and comes to one verdict.
+#![expect(missing_docs, reason = "the names say it")]
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::health::report::{Report, with_listing};

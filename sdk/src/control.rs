@@ -1,5 +1,6 @@
 //! The control socket of `farshore up`: one request, then replies, each a line of JSON. Only the
 //! cluster's user and root can reach it.
+#![expect(missing_docs, reason = "the names say it")]
 
 use farshore_core::host::real::LocalNet;
 use farshore_core::os::{self, LocalListener, LocalStream};

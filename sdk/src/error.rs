@@ -1,4 +1,5 @@
 //! The error of this crate, which is also that of the command.
+#![expect(missing_docs, reason = "the names say it")]
 
 use std::fmt;
 use std::panic::AssertUnwindSafe;

@@ -1,4 +1,5 @@
 //! The user's own directories, and the cluster and repository that commands use unless told otherwise.
+#![expect(missing_docs, reason = "the names say it")]
 
 use crate::error::Error;
 use crate::files;

@@ -1,4 +1,5 @@
 //! Starts the cluster of `farshore setup` when a command needs it. It stops by itself once it is idle.
+#![expect(missing_docs, reason = "the names say it")]
 
 use crate::control::{Connection, Maintenance, Reply, Request};
 use crate::error::Error;

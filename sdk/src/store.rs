@@ -1,4 +1,5 @@
 //! A store as the user writes it: `[LABEL=]URL-OR-DIRECTORY[?KEY=VALUE&...]`.
+#![expect(missing_docs, reason = "the names say it")]
 
 use crate::error::Error;
 use crate::files;

@@ -1,5 +1,6 @@
 //! A scripted cluster on virtual time whose nodes keep running, each on its own machine. It serves this
 //! project's tests, so a step that fails panics.
+#![expect(missing_docs, reason = "the names say it")]
 
 use crate::agent::{Agent, Promise};
 use crate::clock::now_secs;

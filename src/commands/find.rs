@@ -13,7 +13,7 @@ use farshore_client::bucket::ObjectUrl;
 use farshore_client::find::Wanted;
 use farshore_client::list::{ListedEntry, pick};
 use farshore_client::pattern::Case;
-use farshore_client::pattern::local::LOCAL_CASE;
+use farshore_client::pattern::LOCAL_CASE;
 use farshore_client::select::Select;
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -7,7 +7,7 @@ use farshore_client::bucket::ObjectUrl;
 use farshore_client::files::real_source::list_names;
 use farshore_client::files::syscalls::exact_dir;
 use farshore_client::local::split_home;
-use farshore_client::pattern::local::LOCAL_CASE;
+use farshore_client::pattern::LOCAL_CASE;
 use farshore_client::pattern::{Pattern, PatternList};
 use farshore_core::{os, text};
 use std::collections::BTreeSet;

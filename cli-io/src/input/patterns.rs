@@ -6,7 +6,7 @@ use crate::input::paths::{entries, list_text};
 use crate::output::terminal::{display_path, warn};
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::files::real_target::XattrFilter;
-use farshore_client::pattern::local::LOCAL_CASE;
+use farshore_client::pattern::LOCAL_CASE;
 use farshore_client::pattern::{BadPattern, Case, Pattern, PatternList};
 use farshore_core::os;
 use std::ffi::OsString;

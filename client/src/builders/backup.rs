@@ -18,7 +18,7 @@ use crate::files::stream_source::{Stream, Verdict};
 use crate::files::{FileKind, RealSource, Source, StreamSource};
 use crate::format::scope::Origin;
 use crate::local;
-use crate::pattern::local::LOCAL_CASE;
+use crate::pattern::LOCAL_CASE;
 use crate::pattern::{Pattern, PatternList};
 use crate::progress::{Progress, Silent};
 use crate::sources::Sources;

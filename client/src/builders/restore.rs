@@ -14,7 +14,7 @@ use crate::files::{Meta, RealTarget, RelPath, TargetOptions, WriteMode, trusted_
 use crate::image::BlockTarget;
 use crate::list::{Filter, Snapshot};
 use crate::paths::is_within;
-use crate::pattern::local::LOCAL_CASE;
+use crate::pattern::LOCAL_CASE;
 use crate::pattern::{Pattern, names};
 use crate::progress::{Event, Progress, Silent};
 use crate::restore::{Options, Overwrite, Select, Summary};

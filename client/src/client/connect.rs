@@ -1,5 +1,6 @@
 //! Connects to a cluster. Setting up a connection takes three round trips, so independent steps
 //! overlap.
+#![expect(missing_docs, reason = "the names say it")]
 
 use super::{Client, Direct, Freshness, SealedRepository, parse_name};
 use crate::api::{CatalogueApi, Topology};

@@ -136,6 +136,7 @@ impl Newest for Option<(u64, Promise)> {
     }
 }
 
+/// The bytes of one slot.
 pub fn encode(slot: u64, sequence: u64, promise: Promise) -> Vec<u8> {
     let log = promise.log.unwrap_or_default();
     let vote = promise.vote.unwrap_or_default();
@@ -159,6 +160,7 @@ pub fn encode(slot: u64, sequence: u64, promise: Promise) -> Vec<u8> {
 /// Bytes of a sealed slot before its padding: version, sequence, flags, five numbers, checksum.
 const SEALED_BYTES: usize = 1 + 8 + 1 + 5 * 8 + 8;
 
+/// The sequence number and the promise of a slot, unless it is damaged.
 pub fn decode(slot: u64, bytes: &[u8]) -> Option<(u64, Promise)> {
     let sealed = bytes.get(..SEALED_BYTES)?;
     let (version, body) = open_record(SLOT_TABLE, &[slot as u8], sealed).ok()?;

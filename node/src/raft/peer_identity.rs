@@ -282,10 +282,12 @@ fn other_bootstrap() -> ApiError {
 }
 
 impl IdentityHeader {
+    /// The form that a request carries.
     pub fn header(self) -> MetadataValue<tonic::metadata::Ascii> {
         let text = format!("{:016x}-{:016x}-{:016x}", self.formation, self.from, self.to);
         text.parse().expect("digits and dashes are a header")
     }
+    /// Reads the output of [`Self::header`].
     pub fn parse(text: &str) -> Option<Self> {
         let mut parts = text.split('-').map(|part| match part.len() {
             16 => u64::from_str_radix(part, 16).ok(),

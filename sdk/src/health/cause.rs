@@ -1,4 +1,5 @@
 //! Why a run has failed, in words that name no path. A machine tells the cluster one of them.
+#![expect(missing_docs, reason = "the names say it")]
 
 use crate::error::ErrorKind;
 

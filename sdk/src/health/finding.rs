@@ -1,4 +1,5 @@
 //! A finding: the one type in which `status`, `doctor`, the console and notifications report a problem.
+#![expect(missing_docs, reason = "the names say it")]
 
 use super::codes::{Code, Severity};
 use serde::{Deserialize, Serialize};

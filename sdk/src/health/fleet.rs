@@ -1,4 +1,5 @@
 //! The findings of all jobs and machines, as their operator sees them.
+#![expect(missing_docs, reason = "the names say it")]
 
 use super::cause::Cause;
 use super::codes::Code;

@@ -1,4 +1,5 @@
 //! What the machine of a cluster knows beyond the cluster's status.
+#![expect(missing_docs, reason = "the names say it")]
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

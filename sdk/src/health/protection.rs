@@ -1,4 +1,5 @@
 //! How long Object Lock protects the backups, by what the nodes have seen in their buckets.
+#![expect(missing_docs, reason = "the names say it")]
 
 use crate::text::span;
 use farshore_client::api::{NodeFacts, StatusDetails};

@@ -1,4 +1,5 @@
 //! A cluster's status together with the findings of the health checks.
+#![expect(missing_docs, reason = "the names say it")]
 
 use super::codes::{Code, Severity};
 use super::finding::Finding;

@@ -1,5 +1,6 @@
 //! Restates a report in terms of stores, for a cluster that is all on this machine. Its user named
 //! stores and never saw a node.
+#![expect(missing_docs, reason = "the names say it")]
 
 use super::codes::Code;
 use super::facts;

@@ -1,5 +1,6 @@
 //! Whether the data and the Raft quorum survive the loss of a provider, or the losses that a
 //! repository's policy names.
+#![expect(missing_docs, reason = "the names say it")]
 
 use farshore_client::api::{ClusterStatus, NodeStatus, StatusDetails};
 use farshore_core::policy::Policy;

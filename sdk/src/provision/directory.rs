@@ -1,5 +1,6 @@
 //! The directory of a cluster on this machine, as `dev` and `up` keep it: its lock, its ports and
 //! the files that scripts read.
+#![expect(missing_docs, reason = "the names say it")]
 
 use crate::error::Error;
 use crate::files;

@@ -1,4 +1,5 @@
 //! The description of a node, and the one writer of its `node.toml`.
+#![expect(missing_docs, reason = "the names say it")]
 
 use crate::error::Error;
 use crate::files;

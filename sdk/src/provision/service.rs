@@ -1,4 +1,5 @@
 //! Runs a node from its `node.toml`, in a process of its own or beside others.
+#![expect(missing_docs, reason = "the names say it")]
 
 use super::local_node::{Prepared, credentials, prepare_local, read_config};
 use super::object_lock;

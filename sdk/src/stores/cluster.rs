@@ -1,4 +1,5 @@
 //! Loads the catalogue from node directories, and makes a client of it.
+#![expect(missing_docs, reason = "the names say it")]
 
 use super::as_of;
 use super::catalogue::ExportedCatalogue;

@@ -1,4 +1,5 @@
 //! Opens a repository from the stores themselves, while no cluster runs.
+#![expect(missing_docs, reason = "the names say it")]
 
 use farshore_core::topology::Region;
 mod cluster;

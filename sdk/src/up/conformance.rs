@@ -1,4 +1,5 @@
 //! Tries every operation that a node needs on a store, under a scratch prefix.
+#![expect(missing_docs, reason = "the names say it")]
 
 use super::probe;
 use crate::error::{Error, Result};

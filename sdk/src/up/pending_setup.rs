@@ -1,4 +1,5 @@
 //! The part of a recovery that follows that of the cluster.
+#![expect(missing_docs, reason = "the names say it")]
 
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;

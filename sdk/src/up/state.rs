@@ -1,5 +1,6 @@
 //! `up.toml`: the stores and settings of a cluster on one machine. Every `node.toml` is generated
 //! from it. It holds credentials, so only its owner can read it.
+#![expect(missing_docs, reason = "the names say it")]
 
 use super::pending_setup::PendingSetup;
 use crate::error::Error;

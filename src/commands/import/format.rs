@@ -1,5 +1,6 @@
 //! Decodes restic's snapshots, index files, blobs and trees, in repository versions 1 and 2. See
 //! <https://restic.readthedocs.io/en/stable/100_references.html#design>.
+#![expect(missing_docs, reason = "the names say it")]
 
 use aes::cipher::{KeyIvInit, StreamCipher};
 use base64::Engine;

@@ -2,6 +2,7 @@
 //!
 //! A machine follows the fleet in a setting while it has the fleet's value. The machines are changed first and the
 //! fleet last, so a change that was interrupted finds its remaining machines when it is repeated.
+#![expect(missing_docs, reason = "the names say it")]
 
 use super::super::Client;
 use super::super::members::has_members;

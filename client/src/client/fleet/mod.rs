@@ -1,4 +1,5 @@
 //! A cluster's machines as one fleet. A machine is a client with a role in the repository of its name.
+#![expect(missing_docs, reason = "the names say it")]
 
 pub mod admission;
 pub mod change;

@@ -1,4 +1,5 @@
 //! The settings that the fleet has for all its machines. The list of members holds them as JSON.
+#![expect(missing_docs, reason = "the names say it")]
 
 use super::super::Client;
 use super::super::members::has_members;
