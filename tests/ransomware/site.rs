@@ -131,8 +131,7 @@ impl Site {
     /// A client with the nodes' own keys.
     pub fn client(&self, at: usize) -> VersionedBucket {
         let env = Environment::parse(&fs::read_to_string(self.work().join("keys")).unwrap()).unwrap();
-        let mut access = Access::default();
-        access.endpoint = Some(self.buckets[at].1.clone());
+        let access = Access { endpoint: Some(self.buckets[at].1.clone()), ..Default::default() };
         let options = access.options(self.buckets[at].0.parse().unwrap(), &env);
         self.runtime.block_on(VersionedBucket::connect(&options, Default::default(), &env)).unwrap()
     }

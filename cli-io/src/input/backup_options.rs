@@ -55,19 +55,15 @@ pub fn options_with(
 
 /// What decides about the mounts of a job, whose paths are absolute.
 pub fn sources(args: &BackupArgs, Options { rules, .. }: &Options, global: &Global) -> Result<Sources, Exit> {
-    let mut sources = Sources::default();
-    sources.paths = args
-        .paths
-        .iter()
-        .filter(|_| !args.input.stdin_from_command)
-        .map(|path| os::stored_path(path.as_ref()).into())
-        .collect();
-    sources.recorded_as = args.recorded_as.as_ref().map(|path| os::stored_path(path).into());
-    sources.excludes = rules.excludes();
-    sources.accepted = PatternList::new(&patterns::accepted(&args.accept, global)?);
-    sources.one_file_system = rules.one_file_system;
-    sources.uses_snapshots = args.fs_snapshot;
-    Ok(sources)
+    let paths = args.paths.iter().filter(|_| !args.input.stdin_from_command);
+    Ok(Sources {
+        paths: paths.map(|path| os::stored_path(path.as_ref()).into()).collect(),
+        recorded_as: args.recorded_as.as_ref().map(|path| os::stored_path(path).into()),
+        excludes: rules.excludes(),
+        accepted: PatternList::new(&patterns::accepted(&args.accept, global)?),
+        one_file_system: rules.one_file_system,
+        uses_snapshots: args.fs_snapshot,
+    })
 }
 
 fn rules(

@@ -168,7 +168,7 @@ impl Repository {
     /// Returns read statistics since the repository was opened: bytes, bad shards and unreachable
     /// nodes.
     #[cfg(test)]
-    pub(crate) fn read_stats(&self) -> crate::fetch::ReadStats {
+    pub(crate) fn read_stats(&self) -> crate::fetch::watch::ReadStats {
         self.0.watch.stats()
     }
 

@@ -34,7 +34,7 @@ pub use rate_limit::RateLimiter;
 pub use schedule::Reading;
 pub(crate) use schedule::Turn;
 pub(crate) use trees::TreeReader;
-pub(crate) use watch::{ReadStats, Watch};
+pub(crate) use watch::Watch;
 
 use crate::api::CatalogueApi;
 use crate::crypto::RepoKeys;

@@ -136,8 +136,10 @@ impl Harness {
 
     async fn rewrite(&self) -> Result<()> {
         let (snapshot, _) = self.repository.resolve(b"latest", &Filter::default()).await?;
-        let mut options = farshore_client::rewrite::Options::default();
-        options.host = Some(format!("h{}", self.actions));
+        let options = farshore_client::rewrite::Options {
+            host: Some(format!("h{}", self.actions)),
+            ..Default::default()
+        };
         self.repository.rewrite(&snapshot, &options, Arc::new(Silent)).await?;
         self.repository.erase(EMPTY_TRASH, Arc::new(Silent)).await.map(drop)
     }
@@ -330,8 +332,10 @@ impl Harness {
         reports::read_details(&self.repository, &name()).await?;
         self.client.operator()?.grant(&OWNER.parse().expect("a name"), Role::Admin, None).await?;
         admission::admit(&self.client, self.repository.name(), repo, None).await?;
-        let mut change = change::Change::default();
-        change.settings = vec![Setting::Retention(Some("last=9".into()))];
+        let change = change::Change {
+            settings: vec![Setting::Retention(Some("last=9".into()))],
+            ..Default::default()
+        };
         change.plan(&self.client).await?;
         Fleet::load(&self.client).await.map(drop)
     }

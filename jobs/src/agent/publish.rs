@@ -122,10 +122,12 @@ impl<'a> Publisher<'a> {
             return true;
         }
         let findings = self.findings(job, global, results);
-        let mut reported = Reported::default();
-        reported.codes =
-            BTreeSet::from_iter(findings.iter().map(|found| found.code.name().into())).into_iter().collect();
-        reported.cause = results.failure.as_ref().map(|failure| failure.kind.clone()).unwrap_or_default();
+        let reported = Reported {
+            codes: BTreeSet::from_iter(findings.iter().map(|found| found.code.name().into()))
+                .into_iter()
+                .collect(),
+            cause: results.failure.as_ref().map(|failure| failure.kind.clone()).unwrap_or_default(),
+        };
         let digest = self.digest(job, global, &reported);
         if self.published().get(job.name.as_str()) == Some(&digest) {
             return true;

@@ -24,9 +24,11 @@ pub(super) fn given_move(
     machine: Option<&str>,
 ) -> Result<Option<HomeMove>, Exit> {
     let stored = |path: &Path| path_text(&os::from_bytes(&os::stored_path(path)));
-    let mut moved = HomeMove::default();
-    moved.from = stored(&PathBuf::from_iter(old.components()))?;
-    moved.to = stored(own_home().unwrap_or_default().as_ref())?;
+    let mut moved = HomeMove {
+        from: stored(&PathBuf::from_iter(old.components()))?,
+        to: stored(own_home().unwrap_or_default().as_ref())?,
+        ..Default::default()
+    };
     let bad = |why: &str| Exit::failure(format!("--old-home {}: {why}", old.display()));
     if moved.from == moved.to {
         return Ok(None);
@@ -154,9 +156,7 @@ fn replace_spelling(text: &str, from: &str, to: &str) -> String {
 
 #[test]
 fn only_whole_local_paths_move() {
-    let mut moved = HomeMove::default();
-    moved.from = "/home/me".into();
-    moved.to = "/u".into();
+    let moved = HomeMove { from: "/home/me".into(), to: "/u".into(), ..Default::default() };
     let others = "/home/meg /mnt/home/me nas:/home/me";
     assert_eq!(
         replace(&format!("--exclude=/home/me/x {others} /home/me"), &moved),

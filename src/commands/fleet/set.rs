@@ -25,11 +25,12 @@ const CLUSTER_ROLE: &str = "a role in the whole cluster, and CAN STILL FORGET, u
                             NAME` and `farshore cluster grant NAME append-only --repo NAME`";
 
 pub(super) async fn run(args: &FleetSetArgs, global: &Global) -> Result<(), Exit> {
-    let mut change = Change::default();
-    change.settings = settings(args)?;
-    change.only.clone_from(&args.only);
-    change.overrides = args.overrides;
-    change.bypasses_governance = args.bypass_governance;
+    let mut change = Change {
+        settings: settings(args)?,
+        only: args.only.clone(),
+        overrides: args.overrides,
+        bypasses_governance: args.bypass_governance,
+    };
     let client = profile::connect(global).await?;
     if args.hardened && !change.settings.iter().any(|setting| matches!(setting, Setting::Retention(_))) {
         let default = Setting::Retention(Some(HARDENED_RETENTION.into()));

@@ -101,9 +101,7 @@ impl Machine {
     ) -> Option<BackupReport> {
         let access =
             if task.is_put_only { self.put_only.clone() } else { Access::Whole(self.repository.clone()) };
-        let mut run = JobRun::default();
-        run.will_report = task.job.is_some();
-        run.given_up = given_up;
+        let mut run = JobRun { will_report: task.job.is_some(), given_up, ..Default::default() };
         let mut rules = Rules {
             exclude: exclude(task.exclude),
             larger_than: task.has(Setting::Size).then_some(SIZE_LIMIT),
@@ -148,9 +146,7 @@ impl Machine {
 
     /// `None` if it has changed nothing, or would have left nothing.
     pub async fn rewrite(&self, id: SnapshotId, name: &str) -> Option<SnapshotId> {
-        let mut options = rewrite::Options::default();
-        options.exclude = exclude(Some(name));
-        options.forget = true;
+        let options = rewrite::Options { exclude: exclude(Some(name)), forget: true, ..Default::default() };
         self.repository.rewrite(&self.snapshot(id).await, &options, Arc::new(Silent)).await.ok()?.snapshot
     }
 
