@@ -13,7 +13,7 @@ use crate::tasks::{Kind, Outcome, Task};
 use crate::transcript::Line;
 use crate::widgets::visible;
 use farshore_sdk::spawn;
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::process::Stdio;
@@ -67,7 +67,7 @@ impl Command {
     }
 
     /// Returns the task's page. After a success that shows `next`, and otherwise leads `back`.
-    pub(crate) fn start(self, console: &Console, next: Markup, back: &Link) -> Result<Link> {
+    pub(crate) fn start(self, console: &Console, next: Html, back: &Link) -> Result<Link> {
         console.check_writable()?;
         let mut process = tokio::process::Command::new(spawn::program()?);
         process

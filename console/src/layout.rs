@@ -2,7 +2,7 @@
 
 use crate::query::Link;
 use crate::widgets::{Icon, icon, name, post_button};
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 /// The entries of the navigation: route, label and icon.
 const SECTIONS: [(&str, &str, Icon); 8] = [
@@ -23,13 +23,13 @@ pub(crate) struct Page {
     /// The route of the navigation entry that it belongs to.
     section: &'static str,
     title: String,
-    body: Markup,
+    body: Html,
     /// How often the script reloads the elements marked `data-live`.
     refresh_ms: Option<u32>,
 }
 
 impl Page {
-    pub(crate) fn new(section: &'static str, title: impl Into<String>, body: Markup) -> Self {
+    pub(crate) fn new(section: &'static str, title: impl Into<String>, body: Html) -> Self {
         Page { section, title: title.into(), body, refresh_ms: None }
     }
 
@@ -38,7 +38,7 @@ impl Page {
     }
 
     /// `browsed` is the machine whose snapshots are shown, if they are not the own.
-    pub(crate) fn render(&self, repository: Option<&str>, browsed: Option<&str>) -> Markup {
+    pub(crate) fn render(&self, repository: Option<&str>, browsed: Option<&str>) -> Html {
         html! {
             (DOCTYPE)
             html lang="en" {
@@ -68,7 +68,7 @@ impl Page {
         }
     }
 
-    fn navigation(&self, repository: Option<&str>) -> Markup {
+    fn navigation(&self, repository: Option<&str>) -> Html {
         html! {
             header.bar {
                 a.brand href="./" { img src="./icon.svg" alt="" width="26" height="26"; "Farshore" }

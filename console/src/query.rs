@@ -1,6 +1,6 @@
 //! The parameters of a request or a link. Values are bytes, because paths need not be UTF-8.
 
-use maud::{Markup, Render, html};
+use maud::{Html, Output, ToHtml, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encode};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -110,7 +110,7 @@ impl Link {
     }
 
     /// A form that submits its fields together with this link's parameters.
-    pub(crate) fn form(&self, method: &str, class: &str, fields: Markup) -> Markup {
+    pub(crate) fn form(&self, method: &str, class: &str, fields: Html) -> Html {
         html! {
             form method=(method) action=(Link::to(self.route)) class=(class) {
                 input type="hidden" name="with" value=(self.query);
@@ -126,9 +126,9 @@ impl fmt::Display for Link {
     }
 }
 
-impl Render for Link {
-    fn render_to(&self, buffer: &mut String) {
-        self.to_string().render_to(buffer);
+impl ToHtml for Link {
+    fn append_html_to(&self, output: &mut Output) {
+        output.push(maud::display(self));
     }
 }
 

@@ -12,8 +12,8 @@ use crate::query::{Link, Query};
 use crate::widgets::{Icon, empty, sentence};
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
-use axum::response::{Html, IntoResponse, Redirect, Response};
-use maud::{Markup, html};
+use axum::response::{self, IntoResponse, Redirect, Response};
+use maud::{Html, html};
 
 /// Size limit of a submitted form.
 const FORM_BYTES_MAX: usize = 128 << 10;
@@ -90,7 +90,8 @@ async fn get(console: &Console, route: &str, query: &Query) -> Result<Response> 
         "download" => return download::start(console, query).await,
         _ => return Err(no_such_page()),
     };
-    Ok(Html(page.render(console.opened(), console.browsed.as_deref()).into_string()).into_response())
+    Ok(response::Html(page.render(console.opened(), console.browsed.as_deref()).into_string())
+        .into_response())
 }
 
 /// Carries out a form, and returns the page to show next.
@@ -139,12 +140,12 @@ fn redirect(link: Link) -> Response {
     Redirect::to(&link.to_string()).into_response()
 }
 
-fn fragment(rendered: Result<Markup>) -> Response {
+fn fragment(rendered: Result<Html>) -> Response {
     match rendered {
-        Ok(markup) => Html(markup.into_string()).into_response(),
+        Ok(markup) => response::Html(markup.into_string()).into_response(),
         Err(failure) => {
             let markup = html! { p.notice.error { (failure.title()) ". " (sentence(&failure.message)) } };
-            (failure.status, Html(markup.into_string())).into_response()
+            (failure.status, response::Html(markup.into_string())).into_response()
         }
     }
 }
@@ -167,6 +168,6 @@ fn failed(console: &Console, route: &str, query: &Query, failure: &Failure) -> R
             html! { section.card.failed { (empty(Icon::Alert, failure.title(), hint)) } },
         )
     });
-    (failure.status, Html(page.render(console.opened(), console.browsed.as_deref()).into_string()))
+    (failure.status, response::Html(page.render(console.opened(), console.browsed.as_deref()).into_string()))
         .into_response()
 }

@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use farshore_client::progress::{Event, Progress};
 use farshore_client::restore::Summary;
 use farshore_core::host::{WallClock, real::SystemClock};
-use maud::Markup;
+use maud::Html;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use tokio::sync::Notify;
@@ -38,7 +38,7 @@ pub(crate) enum Outcome {
     Exited {
         is_ok: bool,
         heading: Option<&'static str>,
-        next: Markup,
+        next: Html,
     },
     Failed(String),
     Cancelled,

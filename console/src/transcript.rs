@@ -2,7 +2,7 @@
 
 use crate::output::terminal::{CELL_MARK, HEADING_MARK};
 use crate::widgets::{prose, sentence, visible};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// Starts a further line of a warning.
 const CONTINUED: &str = "    ";
@@ -48,7 +48,7 @@ impl Line {
 }
 
 /// The warnings, and then a card with the rest.
-pub(crate) fn render<'a>(lines: impl Iterator<Item = &'a Line>) -> Markup {
+pub(crate) fn render<'a>(lines: impl Iterator<Item = &'a Line>) -> Html {
     let (warnings, mut others): (Vec<_>, Vec<_>) = lines.partition(|line| matches!(line, Line::Warning(_)));
     // An empty line only ends a table.
     let is_empty = |line: &Line| *line == Line::Text(String::new());
@@ -66,7 +66,7 @@ pub(crate) fn render<'a>(lines: impl Iterator<Item = &'a Line>) -> Markup {
     }
 }
 
-fn element(line: &Line) -> Markup {
+fn element(line: &Line) -> Html {
     html! {
         @match line {
             Line::Warning(text) => p.notice.warn { (prose(&sentence(text))) },

@@ -5,7 +5,7 @@ use crate::query::{Link, Query};
 use farshore_client::format::Node;
 use farshore_core::units::Bytes;
 use farshore_sdk::health::Severity;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// Rows on one page of a list.
 pub(crate) const PAGE_ROWS: usize = 100;
@@ -31,7 +31,7 @@ pub(crate) enum Icon {
     Usage,
 }
 
-pub(crate) fn icon(icon: Icon) -> Markup {
+pub(crate) fn icon(icon: Icon) -> Html {
     let outline = match icon {
         Icon::Alert => "M12 4 2.5 20h19zM12 10v4.5M12 17.2v.1",
         Icon::Calendar => "M4 6h16v14H4zM4 10.5h16M8 3.5v4M16 3.5v4",
@@ -54,7 +54,7 @@ pub(crate) fn icon(icon: Icon) -> Markup {
     html! { svg.icon viewBox="0 0 24 24" aria-hidden="true" { path d=(outline) {} } }
 }
 
-pub(crate) fn entry_icon(node: &Node) -> Markup {
+pub(crate) fn entry_icon(node: &Node) -> Html {
     match node {
         Node::Dir { .. } => html! { span.folder { (icon(Icon::Folder)) } },
         Node::Symlink { .. } => icon(Icon::Link),
@@ -80,7 +80,7 @@ pub(crate) fn visible(name: impl AsRef<[u8]>) -> String {
 }
 
 /// A file name, tag or host name.
-pub(crate) fn name(name: impl AsRef<[u8]>) -> Markup {
+pub(crate) fn name(name: impl AsRef<[u8]>) -> Html {
     html! { bdi { (visible(name)) } }
 }
 
@@ -116,7 +116,7 @@ pub(crate) fn sentence(text: &str) -> String {
 
 /// Text in which commands stand between backticks. From a path or a quotation on, a backtick may be the
 /// user's, and stays unless it starts a command of this program.
-pub(crate) fn prose(text: &str) -> Markup {
+pub(crate) fn prose(text: &str) -> Html {
     let mut pieces = Vec::new();
     let mut done = 0;
     let mut ticks = text.match_indices('`').map(|(at, _)| at).peekable();
@@ -140,18 +140,18 @@ fn backticks_in_a_path_are_kept() {
 }
 
 /// A part of a whole, as a horizontal bar. It is an image, because inline styles are forbidden.
-pub(crate) fn bar(part: u64, whole: u64) -> Markup {
+pub(crate) fn bar(part: u64, whole: u64) -> Html {
     let percent = (100.0 * part as f64 / whole.max(1) as f64).clamp(if part > 0 { 1.0 } else { 0.0 }, 100.0);
     html! { svg.meter aria-hidden="true" { rect width={ (format!("{percent:.1}")) "%" } height="100%" {} } }
 }
 
 /// A [`banner`] for work that is under way.
-pub(crate) fn spinner(title: &str, detail: Markup) -> Markup {
+pub(crate) fn spinner(title: &str, detail: Html) -> Html {
     html! { div.banner { span.spinner {} div.grow { h1 { (title) } p { (detail) } } } }
 }
 
 /// The most prominent statement of a page.
-pub(crate) fn banner(severity: Severity, title: &str, detail: Markup) -> Markup {
+pub(crate) fn banner(severity: Severity, title: &str, detail: Html) -> Html {
     html! {
         div class={ "banner " (severity.word()) } {
             span.seal { (icon(if severity == Severity::Ok { Icon::Check } else { Icon::Alert })) }
@@ -161,42 +161,42 @@ pub(crate) fn banner(severity: Severity, title: &str, detail: Markup) -> Markup 
 }
 
 /// Why the last attempt with a form has failed, if there was one.
-pub(crate) fn alert(error: &str) -> Markup {
+pub(crate) fn alert(error: &str) -> Html {
     html! { @if !error.is_empty() { p.notice.error role="alert" { (sentence(error)) } } }
 }
 
 /// A line of text in a form.
-pub(crate) fn field(label: &str, name: &str, value: &str, hint: &str) -> Markup {
+pub(crate) fn field(label: &str, name: &str, value: &str, hint: &str) -> Html {
     html! { label { (label) input name=(name) value=(value) autocapitalize="off" spellcheck="false"; @if !hint.is_empty() { small.dim { (hint) } } } }
 }
 
 /// It never has a value, and the browser does not fill in the console's own password.
-pub(crate) fn secret_field(label: &str, name: &str) -> Markup {
+pub(crate) fn secret_field(label: &str, name: &str) -> Html {
     html! { label { (label) input type="password" name=(name) autocomplete="new-password"; } }
 }
 
 /// A button that opens a page.
-pub(crate) fn link_button(link: &Link, label: &str) -> Markup {
+pub(crate) fn link_button(link: &Link, label: &str) -> Html {
     html! { a.button href=(link) { (label) } }
 }
 
 /// A button that changes something.
-pub(crate) fn post_button(link: &Link, label: &str) -> Markup {
+pub(crate) fn post_button(link: &Link, label: &str) -> Html {
     link.form("post", "", html! { button { (label) } })
 }
 
 /// What a list shows instead of rows.
-pub(crate) fn empty(symbol: Icon, title: &str, hint: Markup) -> Markup {
+pub(crate) fn empty(symbol: Icon, title: &str, hint: Html) -> Html {
     html! { div.empty { (icon(symbol)) h2 { (title) } p { (hint) } } }
 }
 
-pub(crate) fn no_snapshots() -> Markup {
+pub(crate) fn no_snapshots() -> Html {
     let hint = html! { a href="./jobs" { "Run a job" } " to make the first one." };
     html! { section.card { (empty(Icon::Layers, "No snapshots yet", hint)) } }
 }
 
 /// A placeholder that the script replaces with a fragment that is slow to render.
-pub(crate) fn deferred(link: &Link, activity: &str) -> Markup {
+pub(crate) fn deferred(link: &Link, activity: &str) -> Html {
     html! {
         div data-load=(link) {
             p.loading role="status" { span.spinner {} (activity) }
@@ -228,7 +228,7 @@ impl Pager {
     }
 
     /// The number of rows, and the controls if they need several pages.
-    pub(crate) fn render(self, link: &Link, total: u64, word: &str) -> Markup {
+    pub(crate) fn render(self, link: &Link, total: u64, word: &str) -> Html {
         let pages = total.div_ceil(PAGE_ROWS as u64).max(1);
         let to = |page: u64| link.clone().with("page", page.to_string());
         let jump = html! {

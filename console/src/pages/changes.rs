@@ -9,7 +9,7 @@ use crate::widgets::{Icon, PAGE_ROWS, Pager, counted, empty, icon, name, no_snap
 use farshore_client::diff::{Change, Difference, Side, Tally, Totals};
 use farshore_client::list::pick;
 use farshore_client::{Repository, Snapshot};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub(crate) async fn page(console: &Console, query: &Query) -> Result<Page> {
     let all = console.snapshots().await?;
@@ -40,12 +40,7 @@ pub(crate) async fn page(console: &Console, query: &Query) -> Result<Page> {
     Ok(Page::new("changes", "Changes", body))
 }
 
-async fn differences(
-    repository: &Repository,
-    from: &Snapshot,
-    to: &Snapshot,
-    query: &Query,
-) -> Result<Markup> {
+async fn differences(repository: &Repository, from: &Snapshot, to: &Snapshot, query: &Query) -> Result<Html> {
     let pager = Pager::new(query);
     let mut rows = Vec::new();
     let mut total = 0;
@@ -76,7 +71,7 @@ async fn differences(
     })
 }
 
-fn summary(totals: &Totals) -> Markup {
+fn summary(totals: &Totals) -> Html {
     let tally = |tone: &str, verb: &str, tally: &Tally| {
         html! { p.figure { span class={ "tinted " (tone) } { (counted(tally.files, "file")) } small { " " (verb) ", " (size(tally.bytes)) } } }
     };
@@ -89,7 +84,7 @@ fn summary(totals: &Totals) -> Markup {
     }
 }
 
-fn row(Difference { path, change }: &Difference, from: &Snapshot, to: &Snapshot) -> Markup {
+fn row(Difference { path, change }: &Difference, from: &Snapshot, to: &Snapshot) -> Html {
     let (tone, label) = match change {
         Change::Added => ("ok", "added"),
         Change::Removed => ("error", "removed"),

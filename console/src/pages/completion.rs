@@ -2,7 +2,7 @@
 
 use crate::query::Query;
 use crate::widgets::name;
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::path::PathBuf;
 
 /// The suggestions that are shown.
@@ -17,7 +17,7 @@ pub(super) fn expand(line: &str) -> PathBuf {
 }
 
 /// A button for each directory whose path starts with `path`. A hung mount blocks only its own thread.
-pub(crate) async fn fragment(query: &Query) -> Markup {
+pub(crate) async fn fragment(query: &Query) -> Html {
     let typed = query.text("path");
     let found = tokio::task::spawn_blocking(move || directories(&typed)).await.unwrap_or_default();
     html! { @for (path, last) in found { button.pill type="button" value=(path) { (name(last + "/")) } } }

@@ -12,7 +12,7 @@ use crate::tasks::{Kind, Outcome, Task};
 use crate::widgets::{no_snapshots, visible};
 use farshore_client::drill::Options;
 use farshore_core::topology::{NodeRecord, NodeState};
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
@@ -45,7 +45,7 @@ pub(crate) async fn page(console: &Console, query: &Query) -> Result<Page> {
     Ok(Page::new("drills", "Drills", body))
 }
 
-fn loss_menu(nodes: &[NodeRecord], has_stores: bool) -> Markup {
+fn loss_menu(nodes: &[NodeRecord], has_stores: bool) -> Html {
     let members = || {
         nodes
             .iter()

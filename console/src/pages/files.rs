@@ -16,7 +16,7 @@ use crate::widgets::{
 use farshore_client::Snapshot;
 use farshore_client::format::Node;
 use farshore_client::list::ListedEntry;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 const GAPS_SHOWN_MAX: usize = 10;
 
@@ -38,7 +38,7 @@ pub(crate) async fn page(console: &Console, query: &Query) -> Result<Page> {
     Ok(Page::new("files", visible(at.path()), body))
 }
 
-fn toolbar(at: &Location) -> Markup {
+fn toolbar(at: &Location) -> Html {
     let is_file = at.entry.as_ref().is_some_and(|entry| matches!(entry.node, Node::File { .. }));
     html! {
         div.heading.toolbar {
@@ -58,7 +58,7 @@ fn toolbar(at: &Location) -> Markup {
     }
 }
 
-pub(crate) fn search_form(at: &Location, query: &Query) -> Markup {
+pub(crate) fn search_form(at: &Location, query: &Query) -> Html {
     let fields = html! {
         input #search type="search" name="text" value=(query.text("text")) required
             placeholder="Find a name, or *.pdf" aria-label="Search for a name";
@@ -72,7 +72,7 @@ fn versions_link(snapshot: &Snapshot, path: &[u8]) -> Link {
     Link::to("versions").with("path", path).with("host", &snapshot.info.host)
 }
 
-async fn directory(at: &Location<'_>, pager: Pager) -> Result<Markup> {
+async fn directory(at: &Location<'_>, pager: Pager) -> Result<Html> {
     let page = at.repository.page(&at.snapshot, at.path(), pager.skip(), PAGE_ROWS).await?;
     let gaps = describe_gaps(&at.snapshot.info, at.path());
     Ok(html! {
@@ -99,7 +99,7 @@ async fn directory(at: &Location<'_>, pager: Pager) -> Result<Markup> {
 pub(crate) fn table<'a>(
     rows: impl Iterator<Item = (&'a Snapshot, &'a ListedEntry, &'a [u8])>,
     are_choices: bool,
-) -> Markup {
+) -> Html {
     html! {
         table.entries {
             thead { tr { th { "Name" } th.number { "Size" } th.wide { "Modified" } th {} } }
@@ -108,7 +108,7 @@ pub(crate) fn table<'a>(
     }
 }
 
-fn row(snapshot: &Snapshot, entry: &ListedEntry, label: &[u8], choice: Option<usize>) -> Markup {
+fn row(snapshot: &Snapshot, entry: &ListedEntry, label: &[u8], choice: Option<usize>) -> Html {
     let path = &entry.path;
     let shown = visible(label);
     html! {
@@ -130,7 +130,7 @@ fn row(snapshot: &Snapshot, entry: &ListedEntry, label: &[u8], choice: Option<us
     }
 }
 
-fn details(entry: &ListedEntry) -> Markup {
+fn details(entry: &ListedEntry) -> Html {
     let (letter, type_name) = kind(&entry.node);
     let meta = &entry.meta;
     let owner = |label: &str, id: u32| if label.is_empty() { id.to_string() } else { visible(label) };

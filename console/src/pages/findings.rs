@@ -18,9 +18,9 @@ use crate::widgets::{PAGE_ROWS, link_button, name, number, post_button, sentence
 use farshore_sdk::health::fleet::repo_of;
 use farshore_sdk::health::{Code, Finding, Severity, Subject};
 use farshore_sdk::up::state::State;
-use maud::{Markup, html};
+use maud::{Html, html};
 
-pub(crate) fn card(console: &Console, all: &Assessment, filter: &Filter) -> Markup {
+pub(crate) fn card(console: &Console, all: &Assessment, filter: &Filter) -> Html {
     let state = store_form::state(console).ok();
     let findings = all.shown_findings(filter);
     html! {
@@ -37,7 +37,7 @@ pub(crate) fn card(console: &Console, all: &Assessment, filter: &Filter) -> Mark
     }
 }
 
-fn row(finding: &Finding, all: &Assessment, state: Option<&State>) -> Markup {
+fn row(finding: &Finding, all: &Assessment, state: Option<&State>) -> Html {
     let about = finding.code.about();
     let buttons =
         match all.own_jobs.iter().find(|job| job.findings.contains(finding) || is_about(finding, job)) {
@@ -65,7 +65,7 @@ fn row(finding: &Finding, all: &Assessment, state: Option<&State>) -> Markup {
 }
 
 /// Leads to another machine, or to the machines of a group.
-fn of_fleet(finding: &Finding, all: &Assessment) -> Option<Markup> {
+fn of_fleet(finding: &Finding, all: &Assessment) -> Option<Html> {
     if let Some(repository) = repo_of(finding) {
         return Some(link_button(&machine::link(repository), "Open that machine"));
     }
@@ -79,7 +79,7 @@ fn is_about(finding: &Finding, job: &JobView) -> bool {
     job.is_subject_of(finding)
 }
 
-fn of_job(code: Code, job: &JobView) -> Option<Markup> {
+fn of_job(code: Code, job: &JobView) -> Option<Html> {
     let post = |route, label| post_button(&link(route, &job.name), label);
     let log =
         |run: &Run| link_button(&link("job", &job.name).with("run", run.number.to_string()), "Read its log");
@@ -105,7 +105,7 @@ fn of_job(code: Code, job: &JobView) -> Option<Markup> {
 }
 
 /// Hooks stay out of the console, so it cannot agree to them. Nor can it load a dump, which must come first.
-fn resume_button(job: &JobView) -> Option<Markup> {
+fn resume_button(job: &JobView) -> Option<Html> {
     let config = JobsFile::read(None).ok()?.config;
     let state = config.state_of(config.job(&job.name).ok()?);
     let resume = |label| post_button(&link("resume-job", &job.name), label);
@@ -117,7 +117,7 @@ fn resume_button(job: &JobView) -> Option<Markup> {
     }
 }
 
-fn of_machine(code: Code, jobs: &[JobView]) -> Option<Markup> {
+fn of_machine(code: Code, jobs: &[JobView]) -> Option<Html> {
     Some(match code {
         Code::TimerSilent => {
             post_button(&link("install-timer", &jobs.first()?.name), "Install the timer again")
@@ -132,7 +132,7 @@ fn of_machine(code: Code, jobs: &[JobView]) -> Option<Markup> {
     })
 }
 
-fn of_stores(finding: &Finding, state: &State) -> Option<Markup> {
+fn of_stores(finding: &Finding, state: &State) -> Option<Html> {
     let repair = post_button(&Link::to("maintain"), "Check and repair now");
     let add = link_button(&Purpose::Add.link(""), "Add a store…");
     if let Subject::Store(label) = &finding.subject {

@@ -16,7 +16,7 @@ use crate::query::{Link, Query};
 use crate::widgets::{banner, counted, deferred, name, sentence, size, spinner, visible};
 use farshore_sdk::health::Severity;
 use farshore_sdk::spawn;
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::time::Duration;
 
 const REFRESH_MS: u32 = 1_000;
@@ -74,7 +74,7 @@ pub(crate) fn page(console: &Console, query: &Query) -> Result<Page> {
     Ok(Page::new("jobs", format!("Job {}", view.name), body).refreshed(Some(REFRESH_MS)))
 }
 
-fn state(run: &Run) -> Markup {
+fn state(run: &Run) -> Html {
     let noun = if run.kind == Kind::Drill { "drill" } else { "backup" };
     let total = Some(run.bytes_total).filter(|total| *total > 0);
     let amount = html! { @if run.kind == Kind::Backup { (counted(run.files, "file")) ", " (size(run.bytes)) " in " } (period(run.duration_ms)) };
@@ -99,7 +99,7 @@ fn state(run: &Run) -> Markup {
 }
 
 /// A mark for each of the last runs, with the newest on the right.
-fn strip(runs: &[Run]) -> Markup {
+fn strip(runs: &[Run]) -> Html {
     html! {
         div.strip {
             @for run in runs.iter().take(STRIP_RUNS).rev() {
@@ -110,7 +110,7 @@ fn strip(runs: &[Run]) -> Markup {
     }
 }
 
-fn runs_card(runs: &[Run]) -> Markup {
+fn runs_card(runs: &[Run]) -> Html {
     html! {
         section.card {
             h2 { "History" }

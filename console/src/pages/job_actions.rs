@@ -9,13 +9,13 @@ use crate::jobs::view::JobView;
 use crate::layout::Page;
 use crate::query::{Link, Query};
 use crate::widgets::name;
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::time::Duration;
 
 /// The job's page shows the rest of a cancellation, whose last hook may take minutes.
 const CANCEL_WAIT: Duration = Duration::from_secs(3);
 
-pub(super) fn buttons(job: &JobView) -> Markup {
+pub(super) fn buttons(job: &JobView) -> Html {
     let button =
         |route, label| link(route, &job.name).form("post", "", html! { button id=(route) { (label) } });
     html! {

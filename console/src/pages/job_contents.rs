@@ -7,19 +7,19 @@ use crate::jobs::preview;
 use crate::query::Query;
 use crate::widgets::{bar, counted, name, size};
 use farshore_client::builders::{Portion, Preview};
-use maud::{Markup, html};
+use maud::{Html, html};
 
-pub(crate) async fn fragment(console: &Console, query: &Query) -> Result<Markup> {
+pub(crate) async fn fragment(console: &Console, query: &Query) -> Result<Html> {
     let config = JobsFile::read(None)?.config;
     let found = Box::pin(preview::of(config.job(&query.text("job"))?, &console.global)).await?;
     Ok(html! { div.columns.broad { (saved(&found)) (left_out(&found)) } (unreadable(&found)) })
 }
 
-fn total(title: &str, portion: &Portion) -> Markup {
+fn total(title: &str, portion: &Portion) -> Html {
     html! { h2 { (title) } p.figure { (size(portion.bytes)) small { " in " (counted(portion.files, "file")) } } }
 }
 
-fn saved(found: &Preview) -> Markup {
+fn saved(found: &Preview) -> Html {
     html! {
         section.card.usage {
             (total("Included", &found.saved))
@@ -31,7 +31,7 @@ fn saved(found: &Preview) -> Markup {
     }
 }
 
-fn left_out(found: &Preview) -> Markup {
+fn left_out(found: &Preview) -> Html {
     let others = found.left_out_count - found.left_out.len() as u64;
     html! {
         section.card.usage {
@@ -45,7 +45,7 @@ fn left_out(found: &Preview) -> Markup {
     }
 }
 
-fn unreadable(found: &Preview) -> Markup {
+fn unreadable(found: &Preview) -> Html {
     html! {
         @if found.unreadable_count > 0 {
             section.card {

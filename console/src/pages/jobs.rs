@@ -9,7 +9,7 @@ use crate::layout::Page;
 use crate::output::text::period;
 use crate::query::{Link, Query};
 use crate::widgets::{counted, name, prose, sentence, size};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 const REFRESH_MS: u32 = 2_000;
 
@@ -28,7 +28,7 @@ pub(crate) fn page(console: &Console, query: &Query) -> Result<Page> {
 }
 
 /// What the user should know about the last change.
-pub(super) fn notes(console: &Console) -> Markup {
+pub(super) fn notes(console: &Console) -> Html {
     let notes = console.job_notes.borrow();
     html! {
         @for text in &notes.warnings { p.notice.warn { (prose(&sentence(text))) } }
@@ -36,7 +36,7 @@ pub(super) fn notes(console: &Console) -> Markup {
     }
 }
 
-pub(super) fn card(jobs: &[JobView]) -> Markup {
+pub(super) fn card(jobs: &[JobView]) -> Html {
     html! {
         section.card {
             div.heading { h2 { "Scheduled backups" } a #new-job .button href="./edit-job" { "New job" } }
@@ -50,7 +50,7 @@ pub(super) fn card(jobs: &[JobView]) -> Markup {
     }
 }
 
-fn row(job: &JobView) -> Markup {
+fn row(job: &JobView) -> Html {
     html! {
         tr {
             td { a id={ "job-" (job.name) } href=(link("job", &job.name)) { (job.name) } br; span.dim { (name(&job.source)) } }
@@ -67,7 +67,7 @@ pub(super) fn link(route: &'static str, job: &str) -> Link {
     Link::to(route).with("job", job)
 }
 
-pub(super) fn run_button(job: &JobView) -> Markup {
+pub(super) fn run_button(job: &JobView) -> Html {
     let is_running = job.last_run.as_ref().is_some_and(|run| run.exit_code.is_none());
     link("run-job", &job.name).form(
         "post",

@@ -10,7 +10,7 @@ use farshore_client::list::ListedEntry;
 use farshore_client::paths::is_within;
 use farshore_client::snapshot_index::source_of;
 use farshore_client::{Error, Repository, Snapshot};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// Snapshots that a menu offers on each side of the selected one.
 const NEIGHBOURS_MAX: usize = 100;
@@ -62,7 +62,7 @@ impl<'a> Location<'a> {
     }
 
     /// A link to the newest snapshot of each job and set of paths, if there are several.
-    fn sources(&self, heads: &[Snapshot]) -> Markup {
+    fn sources(&self, heads: &[Snapshot]) -> Html {
         let mut newest = Vec::from_iter(heads.iter().take(SOURCES_MAX));
         let own = &self.snapshot.info;
         newest.sort_by_cached_key(|other| (other.info.host.clone(), source_of(&other.info)));
@@ -81,7 +81,7 @@ impl<'a> Location<'a> {
     }
 
     /// The page's title, its snapshot, and a link for each component of the path.
-    pub(crate) fn header(&self, console: &Console, title: &str, page: Link) -> Markup {
+    pub(crate) fn header(&self, console: &Console, title: &str, page: Link) -> Html {
         let path = self.path();
         let ends = (2..=path.len()).filter(|end| path.get(*end).is_none_or(|byte| *byte == b'/'));
         let menu = html! {
@@ -107,7 +107,7 @@ pub(crate) fn link_to(route: &'static str, snapshot: &Snapshot, path: &[u8]) -> 
 }
 
 /// A menu of the snapshots around `chosen`, newest first.
-pub(crate) fn snapshot_menu(field: &str, label: &str, all: &[Snapshot], chosen: &Snapshot) -> Markup {
+pub(crate) fn snapshot_menu(field: &str, label: &str, all: &[Snapshot], chosen: &Snapshot) -> Html {
     let near = match all.iter().position(|snapshot| snapshot.id == chosen.id) {
         Some(at) => &all[at.saturating_sub(NEIGHBOURS_MAX)..all.len().min(at + NEIGHBOURS_MAX + 1)],
         None => std::slice::from_ref(chosen),

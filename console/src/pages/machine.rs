@@ -10,7 +10,7 @@ use crate::output::text::period;
 use crate::output::zone;
 use crate::query::{Link, Query};
 use crate::widgets::{name, post_button, sentence, size, visible};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub(crate) fn link(repository: &str) -> Link {
     Link::to("machine").with("repository", repository)
@@ -39,7 +39,7 @@ pub(crate) async fn page(console: &Console, query: &Query) -> Result<Page> {
     Ok(Page::new("", format!("Machine {machine}"), body))
 }
 
-fn report(details: &Details) -> Markup {
+fn report(details: &Details) -> Html {
     html! {
         p.dim { "As its machine reported at " (zone::time(details.at_ms)) "." }
         @for (code, text) in &details.findings { p.notice.warn title=(code) { (name(sentence(text))) } }

@@ -8,7 +8,7 @@ use crate::output::text::span;
 use crate::query::{Link, Query};
 use crate::widgets::{Pager, name, number, sentence, size};
 use farshore_sdk::health::jobs;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// With fewer rows than this, nobody needs to search.
 const SEARCH_ROWS_MIN: usize = 10;
@@ -16,7 +16,7 @@ const SEARCH_ROWS_MIN: usize = 10;
 const LARGEST: usize = 5;
 
 /// It does not change while the page refreshes, so what is typed stays.
-pub(super) fn search(all: &Assessment, query: &Query) -> Markup {
+pub(super) fn search(all: &Assessment, query: &Query) -> Html {
     let fields = html! {
         input type="search" name="name" value=(query.text("name")) placeholder="Name of a machine" aria-label="Name of a machine";
         button { "Find" }
@@ -26,7 +26,7 @@ pub(super) fn search(all: &Assessment, query: &Query) -> Markup {
 }
 
 /// How many rows have each state, as links to those rows.
-pub(super) fn totals(all: &Assessment) -> Markup {
+pub(super) fn totals(all: &Assessment) -> Html {
     let everything = Filter::default();
     let totals = Totals::of(all.rows(&everything));
     let link = |state: &str, rows: usize, label: &str| html! { " · " a href=(Link::to("").with("state", state)) { (number(rows as u64)) " " (label) } };
@@ -37,7 +37,7 @@ pub(super) fn totals(all: &Assessment) -> Markup {
     }
 }
 
-pub(super) fn card(console: &Console, all: &Assessment, filter: &Filter, query: &Query, now: u64) -> Markup {
+pub(super) fn card(console: &Console, all: &Assessment, filter: &Filter, query: &Query, now: u64) -> Html {
     if all.known_jobs.is_ok() && !all.has_other_machines(&console.global) {
         return html! {};
     }
@@ -66,7 +66,7 @@ pub(super) fn card(console: &Console, all: &Assessment, filter: &Filter, query: 
     }
 }
 
-fn row(backup: &MachineBackup, now: u64) -> Markup {
+fn row(backup: &MachineBackup, now: u64) -> Html {
     let known = backup.known.as_ref();
     let tone = backup
         .findings

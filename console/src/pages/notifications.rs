@@ -13,7 +13,7 @@ use crate::layout::Page;
 use crate::monitor::notify::{Message, Target, send};
 use crate::query::{Link, Query};
 use crate::widgets::{alert, field, link_button, name, post_button, secret_field};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 const FORMATS: [&str; 4] = ["ntfy", "slack", "healthchecks", "json"];
 
@@ -46,7 +46,7 @@ fn key(at: usize, target: &Target) -> String {
     format!("{at} {target}")
 }
 
-fn mail_fields(values: &Query) -> Markup {
+fn mail_fields(values: &Query) -> Html {
     // A pasted URL may hold a password.
     let server = Some(values.text("server")).filter(|server| !server.contains('@')).unwrap_or_default();
     html! {
@@ -59,7 +59,7 @@ fn mail_fields(values: &Query) -> Markup {
     }
 }
 
-fn webhook_fields() -> Markup {
+fn webhook_fields() -> Html {
     html! {
         h2 { "By webhook" }
         label { "Format" select name="format" { @for format in FORMATS { option { (format) } } } }

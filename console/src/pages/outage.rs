@@ -10,7 +10,7 @@ use crate::query::Query;
 use crate::widgets::{counted, deferred, sentence, size};
 use farshore_sdk::health::report::Report;
 use farshore_sdk::local_cluster;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// The link speed that estimates assume, in bytes per second. `cluster what-if` has the same default.
 const LINK_RATE: u64 = 100 << 20;
@@ -23,7 +23,7 @@ pub(crate) fn selection(query: &Query) -> Gone {
 
 /// The card of the overview. A prediction scans all packs, so it is loaded again only when the
 /// number of working nodes changes.
-pub(crate) fn placeholder(report: &Report, query: &Query) -> Markup {
+pub(crate) fn placeholder(report: &Report, query: &Query) -> Html {
     let outage = match query.has("region") && !report.stores().is_empty() {
         true => format!("store {}", query.text("region")),
         false => asked(&selection(query)),
@@ -39,7 +39,7 @@ pub(crate) fn placeholder(report: &Report, query: &Query) -> Markup {
     }
 }
 
-pub(crate) async fn fragment(console: &Console, query: &Query) -> Result<Markup> {
+pub(crate) async fn fragment(console: &Console, query: &Query) -> Result<Html> {
     let client = console.client().await?;
     let gone = selection(query);
     let nodes = resolve(&client.topology().await?, &gone)?;

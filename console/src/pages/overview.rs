@@ -17,7 +17,7 @@ use farshore_core::topology::NodeState;
 use farshore_core::units::total;
 use farshore_sdk::health::report::Report;
 use farshore_sdk::health::{Severity, repair};
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::time::Duration;
 
 const REFRESH_MS: u32 = 2_000;
@@ -35,7 +35,7 @@ pub(crate) async fn page(console: &Console, query: &Query) -> Result<Page> {
         Ok(all) => parts(console, query, &filter, all),
         Err(failure) => {
             let title = "The cluster does not answer, so the state of your data is unknown.";
-            let mut parts: [Markup; 7] = Default::default();
+            let mut parts: [Html; 7] = Default::default();
             parts[0] = banner(
                 Severity::Error,
                 title,
@@ -62,7 +62,7 @@ async fn within_wait<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::time::timeout(STATUS_WAIT, call).await.map_err(late)?
 }
 
-fn parts(console: &Console, query: &Query, filter: &Filter, mut all: Assessment) -> [Markup; 7] {
+fn parts(console: &Console, query: &Query, filter: &Filter, mut all: Assessment) -> [Html; 7] {
     let is_first_backup = all.set_first_backups_aside();
     let all = &all;
     let report = &all.report;
@@ -82,7 +82,7 @@ fn parts(console: &Console, query: &Query, filter: &Filter, mut all: Assessment)
     ]
 }
 
-fn verdict(console: &Console, all: &Assessment, is_first_backup: bool) -> Markup {
+fn verdict(console: &Console, all: &Assessment, is_first_backup: bool) -> Html {
     let Assessment { report, severity, verdict, .. } = all;
     let up = report.members().filter(|n| n.node.state == NodeState::Up).count();
     let detail = html! {
@@ -100,7 +100,7 @@ fn verdict(console: &Console, all: &Assessment, is_first_backup: bool) -> Markup
     banner(*severity, verdict, detail)
 }
 
-fn repair_card(report: &Report) -> Markup {
+fn repair_card(report: &Report) -> Html {
     let status = report.status();
     if status.stale {
         return html! { section.card { h2 { "Redundancy and repair" } p.dim { "Nothing is repaired without a quorum." } } };
@@ -134,7 +134,7 @@ fn repair_card(report: &Report) -> Markup {
 }
 
 /// The newest drill that an agent has reported or this console has run.
-fn drill_card(console: &Console, report: &Report, jobs: &[KnownJob], now: u64) -> Markup {
+fn drill_card(console: &Console, report: &Report, jobs: &[KnownJob], now: u64) -> Html {
     let of_jobs = jobs.iter().filter_map(|known| {
         let drill = known.job.drill?;
         Some((

@@ -18,7 +18,7 @@ use farshore_client::progress::{Event, Progress};
 use farshore_client::restore::{Options, Overwrite, Select, Summary};
 use farshore_core::id::sum_parts;
 use farshore_core::os;
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::ffi::OsStr;
 use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
@@ -73,7 +73,7 @@ async fn locate<'a>(console: &'a Console, query: &Query) -> Result<Location<'a>>
 }
 
 /// Chooses an entry of a folder. Its name is encoded, because a browser would alter some bytes.
-pub(super) fn checkbox(at: usize, entry: &[u8]) -> Markup {
+pub(super) fn checkbox(at: usize, entry: &[u8]) -> Html {
     let value = Link::to("").with("name", entry);
     html! { input.choice type="checkbox" name={ "choice" (at) } value=(value.query()) aria-label={ "Select " (visible(entry)) }; }
 }
@@ -94,7 +94,7 @@ fn selection(query: &Query) -> Result<Select> {
     Ok(Select { include, ..Select::default() })
 }
 
-fn form(at: &Location, chosen: &[Vec<u8>], query: &Query) -> Markup {
+fn form(at: &Location, chosen: &[Vec<u8>], query: &Query) -> Html {
     let own = at.link("restore").with("only", chosen.join(&b'/'));
     let path = at.path();
     let origin = if at.is_dir() { path } else { &path[..path.len() - file_name(path).len()] };
@@ -222,7 +222,7 @@ impl Preview {
         Ok(Preview { target, summary, found })
     }
 
-    fn render(self, at: &Location, query: &Query) -> Markup {
+    fn render(self, at: &Location, query: &Query) -> Html {
         let Preview { target, summary, found: Found { count, listed, digest, first_problem, notices } } =
             self;
         let confirm = query
@@ -257,7 +257,7 @@ impl Preview {
     }
 }
 
-fn figures(summary: &Summary) -> Markup {
+fn figures(summary: &Summary) -> Html {
     html! {
         dl {
             dt { "To write" } dd { (counted(summary.files, "file")) ", " (size(summary.bytes)) }

@@ -8,13 +8,13 @@ use crate::layout::Page;
 use crate::query::{Link, Query};
 use crate::widgets::{name, post_button, sentence};
 use farshore_sdk::{files, local_cluster};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 const TABS: [(&str, &str); 3] =
     [("settings", "Stores"), ("notifications", "Notifications"), ("sheet", "Recovery sheet")];
 
 /// A page of the settings.
-pub(super) fn frame(own: &str, body: &Markup) -> Page {
+pub(super) fn frame(own: &str, body: &Html) -> Page {
     let body = html! {
         h1.screen { "Settings" }
         nav.tabs.screen aria-label="Settings" {

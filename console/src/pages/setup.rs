@@ -11,7 +11,7 @@ use crate::query::{Link, Query};
 use crate::widgets::{alert, field, link_button, name, post_button, secret_field};
 use farshore_sdk::local_cluster;
 use farshore_sdk::up::state::State;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// The answers that are no secret.
 const ANSWERS: [&str; 4] = ["recover", "machine", "old_home", "accept_less"];
@@ -73,7 +73,7 @@ pub(crate) fn page(console: &Console, values: &Query, error: &str) -> Page {
     Page::new(SETUP, title, body)
 }
 
-fn setup_fields(values: &Query) -> Markup {
+fn setup_fields(values: &Query) -> Html {
     html! {
         h2 { "2. Passphrase" }
         p.dim { "Without it, nobody can read or restore the backups. Keep a copy away from this machine." }
@@ -86,7 +86,7 @@ fn setup_fields(values: &Query) -> Markup {
     }
 }
 
-fn recovery_fields(values: &Query) -> Markup {
+fn recovery_fields(values: &Query) -> Html {
     html! {
         h2 { "2. The lost machine" }
         (secret_field("Passphrase", "passphrase"))
@@ -153,7 +153,7 @@ fn start(
     [subject, result]: [&'static str; 2],
     flags: &[&str],
     form: &Query,
-    next: Markup,
+    next: Html,
 ) -> Result<Link> {
     let stores = console.typed.borrow().stores[usize::from(form.has("recover"))].clone();
     let (stores, keys) = stores.into_iter().map(|(argument, store)| (argument, store.variables)).unzip();

@@ -8,13 +8,13 @@ use crate::console::Console;
 use crate::failure::Result;
 use crate::widgets::size;
 use farshore_core::host::{WallClock, real::SystemClock};
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::fmt::Write as _;
 
 const WIDTH: f64 = 600.0;
 const HEIGHT: f64 = 200.0;
 
-pub(crate) async fn fragment(console: &Console) -> Result<Markup> {
+pub(crate) async fn fragment(console: &Console) -> Result<Html> {
     let stored = console.repository().await?.stored().await?;
     let snapshots = console.snapshots().await?;
     let mut added: Vec<(u64, u64)> =

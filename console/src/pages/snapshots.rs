@@ -18,7 +18,7 @@ use farshore_client::retention::lock_of;
 use farshore_client::snapshot_index::job_of;
 use farshore_core::catalogue::RepoSettings;
 use farshore_core::retention::BackupResult;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// Paths of a snapshot that its row shows.
 const PATHS_SHOWN_MAX: usize = 3;
@@ -55,7 +55,7 @@ pub(crate) async fn page(console: &Console, query: &Query) -> Result<Page> {
     Ok(Page::new("snapshots", "Snapshots", body))
 }
 
-fn list(kept: &[Snapshot], trash: &[Snapshot], retention: &Retention, query: &Query) -> Markup {
+fn list(kept: &[Snapshot], trash: &[Snapshot], retention: &Retention, query: &Query) -> Html {
     let host = query.text("host");
     let in_trash = query.has("trash");
     let pager = Pager::new(query);
@@ -94,7 +94,7 @@ fn list(kept: &[Snapshot], trash: &[Snapshot], retention: &Retention, query: &Qu
     }
 }
 
-fn row(snapshot: &Snapshot, retention: &Retention) -> Markup {
+fn row(snapshot: &Snapshot, retention: &Retention) -> Html {
     let info = &snapshot.info;
     let is_kept = snapshot.marks.forgotten_ms.is_none();
     html! {
@@ -124,7 +124,7 @@ fn row(snapshot: &Snapshot, retention: &Retention) -> Markup {
     }
 }
 
-fn status(snapshot: &Snapshot, retention: &Retention) -> Markup {
+fn status(snapshot: &Snapshot, retention: &Retention) -> Html {
     let Retention { settings, now_ms, kept: Kept { reasons, .. } } = retention;
     let lock = lock_of(snapshot, settings, *now_ms);
     let unreadable = snapshot.info.stats.unreadable;

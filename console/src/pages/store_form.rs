@@ -11,7 +11,7 @@ use crate::query::{Link, Query};
 use crate::widgets::{alert, field, link_button, prose, secret_field};
 use farshore_sdk::store::Store;
 use farshore_sdk::up::state::{Member, State};
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::collections::BTreeMap;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -69,7 +69,7 @@ impl Purpose {
 }
 
 /// The choice of a provider, which leads to its form.
-pub(crate) fn menu(purpose: Purpose, label: &str) -> Markup {
+pub(crate) fn menu(purpose: Purpose, label: &str) -> Html {
     let fields = html! {
         select.grow name="provider" aria-label="Kind of store" { @for (at, provider) in STORES.iter().enumerate() { option value=(at) { (provider.name) } } }
         button { @if label.is_empty() { "Add a store" } @else { "Continue" } }
@@ -78,7 +78,7 @@ pub(crate) fn menu(purpose: Purpose, label: &str) -> Markup {
 }
 
 /// The changes that a store allows.
-pub(crate) fn buttons(Member { label, store, .. }: &Member) -> Markup {
+pub(crate) fn buttons(Member { label, store, .. }: &Member) -> Html {
     let button = |purpose: Purpose, text| link_button(&purpose.link(label.as_str()), text);
     html! {
         @if providers::of_bucket(&store.location).is_some() { (button(Purpose::NewKey, "New key…")) }
@@ -145,7 +145,7 @@ pub(crate) fn page(console: &Console, values: &Query, error: &str) -> Result<Pag
     Ok(Page::new(if purpose.is_draft() { SETUP } else { "settings" }, purpose.title(&label), body))
 }
 
-fn fields(provider: &Provider, purpose: Purpose, values: &Query, error: &str) -> Markup {
+fn fields(provider: &Provider, purpose: Purpose, values: &Query, error: &str) -> Html {
     let asked = provider
         .fields
         .iter()

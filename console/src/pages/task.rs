@@ -10,7 +10,7 @@ use crate::tasks::{Counts, Kind, Outcome, Task};
 use crate::transcript::{self, Line};
 use crate::widgets::{banner, bar, counted, name, sentence, size, spinner};
 use farshore_sdk::health::Severity;
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::sync::Arc;
 
 const REFRESH_MS: u32 = 500;
@@ -68,7 +68,7 @@ pub(crate) fn cancel(console: &Console, form: &Query) -> Result<Link> {
 }
 
 /// A card that lists earlier tasks, if there are any.
-pub(crate) fn list(title: &str, tasks: &[Arc<Task>]) -> Markup {
+pub(crate) fn list(title: &str, tasks: &[Arc<Task>]) -> Html {
     html! {
         @if !tasks.is_empty() {
             section.card {
@@ -107,7 +107,7 @@ fn state(outcome: Option<&Outcome>) -> (Option<Severity>, &'static str) {
     }
 }
 
-fn progress(task: &Task, counts: &Counts) -> Markup {
+fn progress(task: &Task, counts: &Counts) -> Html {
     let total = Some(task.bytes_total).filter(|total| *total > 0);
     html! {
         section.card {
@@ -118,7 +118,7 @@ fn progress(task: &Task, counts: &Counts) -> Markup {
     }
 }
 
-fn result(outcome: &Outcome, counts: &Counts) -> Markup {
+fn result(outcome: &Outcome, counts: &Counts) -> Html {
     html! {
         @match outcome {
             Outcome::Restored(summary) => section.card { dl {
@@ -135,7 +135,7 @@ fn result(outcome: &Outcome, counts: &Counts) -> Markup {
     }
 }
 
-fn report(drill: &Drill) -> Markup {
+fn report(drill: &Drill) -> Html {
     let sources = &drill.report.plan.sources;
     let most = sources.iter().map(|from| from.bytes).max().unwrap_or(0);
     html! {
@@ -164,13 +164,13 @@ fn report(drill: &Drill) -> Markup {
 }
 
 /// The last line of a failed command is its error, which [`result`] shows.
-fn output(counts: &Counts, outcome: Option<&Outcome>) -> Markup {
+fn output(counts: &Counts, outcome: Option<&Outcome>) -> Html {
     let has_error = matches!(outcome, Some(Outcome::Exited { is_ok: false, .. }));
     let shown = counts.lines.len().saturating_sub(has_error.into());
     transcript::render(counts.lines.range(..shown))
 }
 
-fn messages(counts: &Counts) -> Markup {
+fn messages(counts: &Counts) -> Html {
     html! {
         @for notice in &counts.notices { p.notice.warn { (sentence(notice)) } }
         @if !counts.problems.is_empty() {

@@ -5,7 +5,7 @@ use crate::output::zone;
 use crate::query::Link;
 use crate::widgets::{counted, name};
 use farshore_client::Snapshot;
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const STEPS: u64 = 200;
 
 /// `snapshots` must not be empty.
-pub(crate) fn render(snapshots: &[Snapshot], now_ms: u64) -> Markup {
+pub(crate) fn render(snapshots: &[Snapshot], now_ms: u64) -> Html {
     let mut by_host = BTreeMap::<&str, Vec<u64>>::new();
     snapshots.iter().for_each(|s| by_host.entry(&s.info.host).or_default().push(s.info.time_ms));
     let times = || snapshots.iter().map(|s| s.info.time_ms);
@@ -45,6 +45,6 @@ pub(crate) fn render(snapshots: &[Snapshot], now_ms: u64) -> Markup {
 }
 
 /// The labels at both ends of a time axis.
-pub(crate) fn axis(first_ms: u64, last_ms: u64) -> Markup {
+pub(crate) fn axis(first_ms: u64, last_ms: u64) -> Html {
     html! { div.heading.axis { small { (zone::time(first_ms)) } small { (zone::time(last_ms)) } } }
 }

@@ -9,10 +9,10 @@ use farshore_sdk::health::refusals::describe_refusal;
 use farshore_sdk::health::report::Report;
 use farshore_sdk::health::status::{HEARTBEAT_OVERDUE_MS, is_away, is_full};
 use farshore_sdk::health::stores::StoreStatus;
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::collections::BTreeMap;
 
-pub(crate) fn render(report: &Report, query: &Query) -> Markup {
+pub(crate) fn render(report: &Report, query: &Query) -> Html {
     let mut providers = BTreeMap::<&str, Vec<(&str, Vec<&NodeStatus>)>>::new();
     for (region, mut nodes) in report.regions() {
         nodes.sort_by_key(|n| &n.node.name);
@@ -47,7 +47,7 @@ pub(crate) fn render(report: &Report, query: &Query) -> Markup {
 }
 
 /// A link that selects a failure domain, or clears the selection if it is this one.
-fn choice(query: &Query, kind: &str, noun: &str, value: &str, label: &str) -> Markup {
+fn choice(query: &Query, kind: &str, noun: &str, value: &str, label: &str) -> Html {
     let is_chosen = query.text(kind) == value;
     let href = if is_chosen { "./".into() } else { format!("{}#outage", Link::to("").with(kind, value)) };
     html! {
@@ -57,7 +57,7 @@ fn choice(query: &Query, kind: &str, noun: &str, value: &str, label: &str) -> Ma
     }
 }
 
-fn store_tile(store: &StoreStatus) -> Markup {
+fn store_tile(store: &StoreStatus) -> Html {
     let tone = match store.state() {
         _ if store.is_away() => "",
         _ if store.is_down() => "error",
@@ -75,7 +75,7 @@ fn store_tile(store: &StoreStatus) -> Markup {
     }
 }
 
-fn tile(report: &Report, n: &NodeStatus) -> Markup {
+fn tile(report: &Report, n: &NodeStatus) -> Html {
     let status = report.status();
     let facts = report.facts(n);
     let (tone, state) = match n.node.state {

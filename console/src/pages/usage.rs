@@ -9,7 +9,7 @@ use crate::query::{Link, Query};
 use crate::widgets::{Icon, bar, counted, empty, icon, name, size};
 use farshore_client::format::Node;
 use farshore_client::list::ListedEntry;
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::collections::BTreeSet;
 
 /// Rows of each list.
@@ -94,7 +94,7 @@ pub(crate) async fn page(console: &Console, query: &Query) -> Result<Page> {
     Ok(Page::new("files", "Space", body))
 }
 
-fn list(title: &str, items: &Largest, usage: &Usage, at: &Location) -> Markup {
+fn list(title: &str, items: &Largest, usage: &Usage, at: &Location) -> Html {
     html! {
         section.card.usage {
             h2 { (title) }

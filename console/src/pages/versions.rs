@@ -12,7 +12,7 @@ use crate::widgets::{Icon, Pager, counted, empty, icon, name, sentence, size};
 use farshore_client::format::Node;
 use farshore_client::list::Filter;
 use farshore_client::versions::{Version, Versions};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub(crate) async fn page(console: &Console, query: &Query) -> Result<Page> {
     let repository = console.repository().await?;
@@ -43,7 +43,7 @@ pub(crate) async fn page(console: &Console, query: &Query) -> Result<Page> {
     Ok(Page::new("versions", "Versions", body))
 }
 
-fn list(Versions { versions, damaged, .. }: &Versions, query: &Query, hint: Markup) -> Markup {
+fn list(Versions { versions, damaged, .. }: &Versions, query: &Query, hint: Html) -> Html {
     let pager = Pager::new(query);
     html! {
         @if let Some((_, error)) = damaged.first() {
@@ -61,7 +61,7 @@ fn list(Versions { versions, damaged, .. }: &Versions, query: &Query, hint: Mark
     }
 }
 
-fn row(Version { entry, newest, oldest, snapshots, .. }: &Version) -> Markup {
+fn row(Version { entry, newest, oldest, snapshots, .. }: &Version) -> Html {
     let link = |route| link_to(route, newest, &entry.path);
     html! {
         tr {
