@@ -358,7 +358,6 @@ def use(run, home):
     run("cluster clock")
     run("cluster audit", "--limit", 1000)
     run("cluster audit", "--verify")
-    run("bench", "--size", "4M")
     run("sim run", "--seeds", 1, "--profile", "calm")
     return run("cluster nodes")[0]
 

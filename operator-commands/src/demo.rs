@@ -50,7 +50,7 @@ impl Steps {
 pub fn run(args: DemoArgs) -> LocalBoxFuture<'static, Result<u8, Exit>> {
     Box::pin(async move {
         let start = Instant::now();
-        let work = Scratch::new("demo", args.dir)?;
+        let work = Scratch::new(args.dir)?;
         let source = match args.path {
             Some(path) => {
                 path.canonicalize().map_err(|e| Exit::failure(format!("{}: {e}", path.display())))?

@@ -7,7 +7,6 @@
 extern crate farshore_cli;
 
 // Top-down: a module uses only those below it.
-pub mod bench;
 pub mod demo;
 pub mod dev;
 

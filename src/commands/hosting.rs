@@ -3,7 +3,7 @@
 use super::{invite, maintain, mount, nbd, setup, sim, ui, up};
 use crate::args::{Command, Global};
 use crate::exit::Exit;
-use crate::operator::{bench, cluster, demo, dev, node, plan};
+use crate::operator::{cluster, demo, dev, node, plan};
 
 /// The error for a command that this system lacks. It comes before any about its arguments.
 pub(crate) fn refusal() -> Option<Exit> {
@@ -24,7 +24,6 @@ pub(super) async fn run(command: Command, global: &Global) -> Result<u8, Exit> {
         Command::Mount(args) => mount::run(args, global).await,
         Command::Nbd(args) => nbd::run(args, global).await,
         Command::Plan(args) => plan::run(args, global).await,
-        Command::Bench(args) => bench::run(args, global).await,
         Command::Sim { args } => sim::run(args),
         Command::Remote => crate::install::machines::remote::serve(global).await,
         _ => unreachable!("every system has this command"),

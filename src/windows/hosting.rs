@@ -3,7 +3,7 @@
 use crate::args::{Command, Global, command_name};
 use crate::exit::Exit;
 
-const MISSING: &str = "bench cluster demo dev invite maintain mount nbd node plan setup sim ui up";
+const MISSING: &str = "cluster demo dev invite maintain mount nbd node plan setup sim ui up";
 
 fn missing(name: &str) -> Exit {
     Exit::failure(format!("`farshore {name}` is not available on Windows; run it on Linux"))

@@ -14,7 +14,7 @@ pub(super) const GROUPS: [(&str, &str); 6] = [
         "drill maintain notify undelete lock key tag rewrite repair prune policy config copy import timeline cache",
     ),
     ("Several machines", "invite join fleet cluster node"),
-    ("Try and diagnose", "demo dev doctor plan bench sim completion version"),
+    ("Try and diagnose", "demo dev doctor plan sim completion version"),
     ("Parts of setup and schedule, for your own services and scripts", "up init agent"),
 ];
 

@@ -5,7 +5,6 @@
 mod agent;
 mod backup;
 mod backup_flags;
-mod bench;
 mod cache;
 mod cat;
 mod check;
@@ -59,7 +58,6 @@ pub use self::notify::{NotifyCommand, NotifyTestArgs};
 pub use agent::AgentCommand;
 pub use backup::*;
 pub use backup_flags::{BackupFlags, Setting, SettingKind};
-pub use bench::BenchArgs;
 pub use cache::*;
 pub use cat::*;
 pub use check::*;
@@ -615,11 +613,6 @@ pub enum Command {
   farshore doctor --probe s3://my-backups/farshore
   farshore doctor --config /etc/farshore/node.toml --bundle support.json")]
     Doctor(DoctorArgs),
-    /// Benchmark backup and restore against a plain copy and restic
-    #[command(after_help = "Examples:
-  farshore bench --size 1G
-  farshore bench /home/me/photos")]
-    Bench(BenchArgs),
     /// Generate shell completions or manual pages
     #[command(after_help = "Examples:
   farshore completion bash > ~/.local/share/bash-completion/completions/farshore

@@ -9,8 +9,7 @@ use clap::parser::ValueSource;
 const CLUSTER_FLAGS: [&str; 3] = ["repo", "repository-file", "profile"];
 
 /// The commands that connect to no cluster. A name also stands for its subcommands.
-const UNCONNECTED: [&str; 22] = [
-    "bench",
+const UNCONNECTED: [&str; 21] = [
     "cache",
     "completion",
     "demo",

@@ -17,7 +17,6 @@ use farshore_sdk::files::{self, write};
 use farshore_sdk::provision::node_config::NodeConfig;
 use farshore_sdk::provision::setup::Storage;
 use farshore_sdk::store::{self, Store};
-use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 

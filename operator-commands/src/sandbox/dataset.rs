@@ -1,4 +1,4 @@
-//! Test data for `demo` and `bench`: generates, copies, changes and compares file trees. The
+//! Test data for `demo`: generates and compares file trees. The
 //! comparison shares no code with restore.
 
 use crate::exit::Exit;
@@ -92,86 +92,10 @@ pub(crate) fn add_something(root: &Path) -> Result<(), Exit> {
     put(&root.join("written while a region was down.txt"), &rng.text(200_000), 0o644, 1_750_000_000)
 }
 
-/// Writes `bytes` in files of up to 1 MiB, half text and half random. Cancellable between files.
-pub(crate) async fn grow(root: &Path, bytes: u64) -> Result<(), Exit> {
-    let mut rng = Rng(0x00fa_25b0_7e5e_ed02);
-    let dirs: Vec<PathBuf> = (0..40).map(|dir| root.join(format!("folder-{dir:02}"))).collect();
-    for dir in &dirs {
-        fs::create_dir_all(dir).map_err(failed("create", dir))?;
-    }
-    let mut left = bytes;
-    for (number, dir) in dirs.iter().cycle().enumerate() {
-        if left == 0 {
-            break;
-        }
-        let most = 1u64 << (10 + rng.next() % 11);
-        let len = (rng.next() % most + 1).min(left);
-        left -= len;
-        let is_text = number.is_multiple_of(2);
-        let bytes = if is_text { rng.text(len as usize) } else { rng.noise(len as usize) };
-        put(&dir.join(format!("file {number:06}")), &bytes, 0o640, 1_500_000_000)?;
-        tokio::task::yield_now().await;
-    }
-    Ok(())
-}
-
 /// Waits until new files are old enough for a backup to trust their timestamps. Otherwise the next
 /// backup reads them again.
 pub(crate) async fn settle() {
     tokio::time::sleep(Duration::from_millis(2_100)).await;
-}
-
-/// Copies directories, symlinks and file contents. Cancellable between blocks.
-pub(crate) async fn copy(from: &Path, to: &Path) -> Result<(), Exit> {
-    let found = walk(from)?;
-    fs::create_dir(to).map_err(failed("create", to))?;
-    let mut piece = vec![0u8; 1 << 18];
-    for (name, stat) in found {
-        let source = from.join(&name);
-        let target = to.join(&name);
-        match FileType::from_raw_mode(stat.st_mode) {
-            FileType::Directory => fs::create_dir(&target).map_err(failed("create", &target))?,
-            FileType::Symlink => {
-                let leads_to = fs::read_link(&source).map_err(failed("read", &source))?;
-                symlink(leads_to, &target).map_err(failed("link", &target))?;
-            }
-            FileType::RegularFile => copy_file(&source, &target, &mut piece).await?,
-            _ => {}
-        }
-    }
-    Ok(())
-}
-
-/// Copies by reading and writing, because the system's copy may only create a reflink.
-async fn copy_file(source: &Path, target: &Path, piece: &mut [u8]) -> Result<(), Exit> {
-    let mut input = fs::File::open(source).map_err(failed("open", source))?;
-    let mut output = fs::File::create(target).map_err(failed("create", target))?;
-    loop {
-        let len = fill(&mut input, piece).map_err(failed("read", source))?;
-        output.write_all(&piece[..len]).map_err(failed("write", target))?;
-        tokio::task::yield_now().await;
-        if len < piece.len() {
-            return Ok(());
-        }
-    }
-}
-
-/// Overwrites the start of every `nth` non-empty file, changing at most one in `nth` bytes overall.
-pub(crate) fn change(root: &Path, nth: usize) -> Result<(), Exit> {
-    let mut rng = Rng(0x0ed1_7000_0000_0002);
-    let files = files(root)?;
-    let mut left = files.iter().map(|(_, len)| len).sum::<u64>() / nth as u64;
-    for (path, len) in files.iter().filter(|(_, len)| *len > 0).step_by(nth) {
-        let mut file = fs::File::options().write(true).open(path).map_err(failed("open", path))?;
-        let mut rest = left.min(*len);
-        left -= rest;
-        while rest > 0 {
-            let noise = rng.noise(rest.min(1 << 20) as usize);
-            file.write_all(&noise).map_err(failed("write", path))?;
-            rest -= noise.len() as u64;
-        }
-    }
-    Ok(())
 }
 
 fn put(path: &Path, bytes: &[u8], mode: u32, mtime: i64) -> Result<(), Exit> {
@@ -182,21 +106,11 @@ fn put(path: &Path, bytes: &[u8], mode: u32, mtime: i64) -> Result<(), Exit> {
     utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW).map_err(|e| failed("set time of", path)(e.into()))
 }
 
-/// Counts what is in a tree, without following links.
+/// Counts the regular files of a tree, without following links.
 pub(crate) fn measure(root: &Path) -> Result<TreeSize, Exit> {
-    let files = files(root)?;
-    Ok(TreeSize { files: files.len() as u64, bytes: files.iter().map(|(_, len)| len).sum() })
-}
-
-/// The regular files of a tree with their sizes, sorted by path.
-pub(crate) fn files(root: &Path) -> Result<Vec<(PathBuf, u64)>, Exit> {
-    let mut files = Vec::new();
-    for (name, stat) in walk(root)? {
-        if FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile {
-            files.push((root.join(name), stat.st_size as u64));
-        }
-    }
-    Ok(files)
+    let mut files = walk(root)?;
+    files.retain(|_, stat| FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile);
+    Ok(TreeSize { files: files.len() as u64, bytes: files.values().map(|stat| stat.st_size as u64).sum() })
 }
 
 /// Every difference between two trees: kind, contents, mode, owner, time in nanoseconds, link
@@ -313,25 +227,6 @@ fn fill(file: &mut fs::File, buffer: &mut [u8]) -> std::io::Result<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[tokio::test]
-    async fn a_tree_has_the_size_it_should_and_changes_in_part() {
-        let dir = tempfile::tempdir().unwrap();
-        let a = dir.path().join("a");
-        let b = dir.path().join("b");
-        grow(&a, 3_000_000).await.unwrap();
-        assert_eq!(measure(&a).unwrap().bytes, 3_000_000);
-        symlink("folder-00", a.join("link")).unwrap();
-        copy(&a, &b).await.unwrap();
-        assert_eq!(fs::read_link(b.join("link")).unwrap(), Path::new("folder-00"));
-        let all = files(&a).unwrap();
-        let copied = files(&b).unwrap();
-        let differing = || all.iter().zip(&copied).filter(|(x, y)| !same_bytes(&x.0, &y.0).unwrap()).count();
-        assert_eq!((all.len(), differing()), (copied.len(), 0));
-        change(&b, 10).unwrap();
-        assert!((1..=all.len().div_ceil(10)).contains(&differing()), "{} of {}", differing(), all.len());
-        assert_eq!(measure(&b).unwrap().bytes, 3_000_000);
-    }
 
     #[test]
     fn differences_are_found_and_equal_trees_have_none() {

@@ -1,4 +1,4 @@
-//! A local cluster and generated data, for `dev`, `demo` and `bench`.
+//! A local cluster and generated data, for `dev` and `demo`.
 
 pub mod cluster;
 pub mod dataset;

@@ -1,4 +1,4 @@
-//! The working directory of `demo` and `bench`. It is removed on exit, including Ctrl-C.
+//! The working directory of `demo`. It is removed on exit, including Ctrl-C.
 
 use crate::exit::Exit;
 use farshore_sdk::files;
@@ -21,14 +21,14 @@ pub(crate) struct Scratch {
 }
 
 impl Scratch {
-    /// Creates the directory for a command: `dir` if given, otherwise a temporary one.
-    pub(crate) fn new(verb: &str, dir: Option<PathBuf>) -> Result<Self, Exit> {
+    /// Creates the directory for the demo: `dir` if given, otherwise a temporary one.
+    pub(crate) fn new(dir: Option<PathBuf>) -> Result<Self, Exit> {
         let temporary = dir.is_none();
-        let path = dir
-            .unwrap_or_else(|| std::env::temp_dir().join(format!("farshore-{verb}-{}", std::process::id())));
+        let path =
+            dir.unwrap_or_else(|| std::env::temp_dir().join(format!("farshore-demo-{}", std::process::id())));
         if std::fs::read_dir(&path).is_ok_and(|mut entries| entries.next().is_some()) {
             return Err(Exit::failure(format!(
-                "{} is not empty; farshore {verb} needs a directory of its own",
+                "{} is not empty; farshore demo needs a directory of its own",
                 path.display()
             )));
         }
@@ -67,11 +67,11 @@ mod tests {
 
     #[test]
     fn a_temporary_directory_is_private_and_removed() {
-        let scratch = Scratch::new("test", None).unwrap();
+        let scratch = Scratch::new(None).unwrap();
         let path = scratch.path.clone();
         std::fs::write(path.join("file"), "").unwrap();
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700);
-        assert!(Scratch::new("test", Some(path.clone())).is_err(), "it is not empty");
+        assert!(Scratch::new(Some(path.clone())).is_err(), "it is not empty");
         drop(scratch);
         assert!(!path.exists());
     }
