@@ -41,7 +41,7 @@ pub async fn step(client: &Client, nodes: &[NodeId], accept_loss: bool) -> Resul
         ));
     }
     let operator = client.operator()?;
-    let plan = operator.plan(&changes, true, &[]).await?;
+    let plan = operator.plan(&changes, &[]).await?;
     if changes.iter().all(|change| matches!(change, Change::Remove(_))) {
         // A store that can still be read is never given up.
         let accept_loss = accept_loss
@@ -49,11 +49,11 @@ pub async fn step(client: &Client, nodes: &[NodeId], accept_loss: bool) -> Resul
                 .iter()
                 .all(|known| !cannot_delete(&known.node.id) || is_away(known.node.state, known.silent_ms));
         // This is refused until the shards are rebuilt elsewhere, and is then tried again.
-        operator.apply(plan.epoch, Some(&changes), accept_loss, false).await?;
+        operator.apply(plan.epoch, &changes, accept_loss, false).await?;
         return Ok(Removal::Waiting);
     }
     // With fewer stores the packs may need another code.
-    match operator.apply(plan.epoch, Some(&changes), false, !plan.refused.is_empty()).await {
+    match operator.apply(plan.epoch, &changes, false, !plan.refused.is_empty()).await {
         Ok(_) => Ok(Removal::Begun),
         Err(error) if plan.refused.is_empty() => Err(error),
         Err(error) if !is_settled(&status.nodes, &client.status().await?.nodes) => Err(error),

@@ -154,28 +154,17 @@ fn a_region_moves_while_it_is_in_use_and_cold_writes_wait() {
     dev.ok(&["drill", "--full", "--lose", &format!("region={from}")]);
 
     // Each drained node has a verification record, and all its stripes are complete.
-    let records = cluster(&dev, &["verified"], "verified");
-    assert_eq!(records["waiting"], json!([]), "{records}");
-    let ended: Vec<_> =
-        records["records"].as_array().unwrap().iter().filter(|r| r["ended_ms"] != Value::Null).collect();
-    let names: BTreeSet<_> = ended.iter().map(|record| record["name"].as_str().unwrap()).collect();
-    assert!(names.len() == 2 && ended.iter().all(|record| record["short"] == 0), "{records}");
-    for record in ended {
-        let number = record["number"].to_string();
-        let now = cluster(&dev, &["verified", &number, "--read"], "verification_check");
-        assert!(now["now"]["short"] == 0 && now["now"]["read"] == true, "{now}");
-        assert_eq!(
-            now["now"]["unchanged"].as_u64().unwrap() + now["now"]["changed"].as_u64().unwrap(),
-            record["stripes"]
-        );
-    }
+    let profile = dev.env().into_iter().find(|(name, _)| *name == "FARSHORE_PROFILE").unwrap().1;
+    let records = async { farshore_client::Client::from_profile(profile).await?.operator()?.verifications().await };
+    let records = harness::block_on(records).unwrap();
+    let ended = Vec::from_iter(records.iter().filter(|record| record.ended_ms > 0));
+    let drained = BTreeSet::from_iter(ended.iter().map(|record| record.node));
+    assert!(drained.len() == 2 && ended.iter().all(|record| record.short == 0), "{records:?}");
     // Shrink the cluster: packs coded for six nodes are re-encoded for three.
     let leave = nodes.iter().step_by(2).filter(|node| node["region"] != **from);
     let leave: Vec<&str> = leave.map(|node| node["name"].as_str().unwrap()).collect();
     dev.fails(&["cluster", "drain", leave[0]], 1, "drain NODE --recode");
-    for name in &leave {
-        dev.ok(&["cluster", "drain", name, "--recode"]);
-    }
+    dev.ok(&[&["cluster", "drain", "--recode"], &leave[..]].concat());
     wait_for(&dev, |status| {
         dev.ok(&["prune"]);
         leave.iter().all(|name| state_of(status, name) == "retired")
@@ -239,7 +228,11 @@ fn a_drain_is_cancelled_at_half_and_taken_up_again_under_load() {
 
     cluster(&dev, &["budget", "--node-rate", "none"], "budget");
     let beside = work.begin(&dev, 2_000_000);
-    dev.ok(&["cluster", "drain", &victim, "--wait", WAIT]);
+    let drained = dev.ok(&["cluster", "drain", &victim, "--wait", WAIT]);
+    assert!(
+        drained.contains("read back") && !drained.contains("back 0") && drained.contains("with 0 bad"),
+        "{drained}"
+    );
     work.end(beside);
     dev.ok(&["cluster", "status", "--wait", WAIT]);
     work.restores(&dev);
@@ -252,12 +245,6 @@ fn a_drain_is_cancelled_at_half_and_taken_up_again_under_load() {
     let again = farshore().args(["node", "run", "--config"]).arg(config).output().unwrap();
     assert!(again.status.success(), "{}", String::from_utf8_lossy(&again.stderr));
 
-    let records = cluster(&dev, &["verified"], "verified");
-    let of_victim: Vec<_> =
-        records["records"].as_array().unwrap().iter().filter(|r| r["name"] == *victim).collect();
-    let stripes: u64 = of_victim.iter().map(|record| record["stripes"].as_u64().unwrap()).sum();
-    assert!(of_victim.iter().all(|r| r["short"] == 0 && r["ended_ms"] != Value::Null), "{records}");
-    assert!(stripes >= moved && records["waiting"] == json!([]), "{records}");
     // The nodes hold what the catalogue says, so a scrub finds nothing.
     let scrub = cluster(&dev, &["scrub", "--wait"], "summary");
     assert_eq!((&scrub["bad"], &scrub["missing"]), (&json!(0), &json!(0)), "{scrub}");

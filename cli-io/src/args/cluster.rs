@@ -127,22 +127,17 @@ pub enum ClusterCommand {
         farshore cluster explain a1\n  \
         farshore cluster explain 3fa9c2 --verify")]
     Explain(ExplainArgs),
-    /// Move all shards off a node, then retire it
+    /// Move all shards off nodes, then retire them
     #[command(after_help = "Examples:\n  \
-        farshore cluster drain a1 --wait 2h\n  \
+        farshore cluster drain a1 b1 --wait 2h\n  \
         farshore cluster drain a1 --cancel")]
     Drain(DrainArgs),
-    /// Remove a lost or drained node from the cluster permanently
+    /// Remove lost or drained nodes from the cluster permanently
     #[command(after_help = "Examples:\n  farshore cluster remove a1")]
     Remove(RemoveArgs),
-    /// Stage topology changes and preview their effect on traffic, space and durability
-    #[command(after_help = "Examples:\n  \
-        farshore cluster plan --drain a1 --with aws/eu-west-1=2T\n  \
-        farshore cluster plan --clear")]
+    /// Preview the effect of topology changes on traffic, space and durability; changes nothing
+    #[command(after_help = "Examples:\n  farshore cluster plan --drain a1 --with aws/eu-west-1=2T")]
     Plan(PlanArgs),
-    /// Apply the staged changes, if the topology has not changed since they were previewed
-    #[command(after_help = "Examples:\n  farshore cluster apply --epoch 7")]
-    Apply(ApplyArgs),
     /// Move all shards of one region to another, or list the running migrations
     #[command(after_help = "Examples:\n  \
         farshore cluster migrate --from aws/eu --to gcp/eu --dry-run\n  \
@@ -153,9 +148,6 @@ pub enum ClusterCommand {
         farshore cluster budget --node-rate 50M\n  \
         farshore cluster budget --link aws/eu,gcp/eu,day=100G,price=0.02")]
     Budget(BudgetArgs),
-    /// List the verifications that follow drains and re-encoding, or recheck one
-    #[command(after_help = "Examples:\n  farshore cluster verified\n  farshore cluster verified 3 --read")]
-    Verified(VerifiedArgs),
     /// Predict the effect of an outage on data, quorum and backups; changes nothing
     #[command(after_help = "Examples:\n  \
         farshore cluster what-if --region aws/eu-west-1\n  \
@@ -248,26 +240,26 @@ pub struct HistoryArgs {
 
 #[derive(Args, Debug)]
 pub struct DrainArgs {
-    /// Name or id of the node
-    #[arg(value_name = "NODE")]
-    pub node: String,
-    /// Cancel the drain and keep the node
+    /// Names or ids of the nodes
+    #[arg(value_name = "NODE", required = true)]
+    pub nodes: Vec<String>,
+    /// Cancel the drains and keep the nodes
     #[arg(long)]
     pub cancel: bool,
     /// Drain even if too few nodes remain for the current erasure scheme; affected packs are
     /// re-encoded, and traffic budgets do not apply to that
     #[arg(long, conflicts_with = "cancel")]
     pub recode: bool,
-    /// Wait at most this long for the node to be drained and retired
+    /// Wait at most this long for the nodes to be drained and retired
     #[arg(long, value_name = "DURATION", conflicts_with = "cancel")]
     pub wait: Option<String>,
 }
 
 #[derive(Args, Debug)]
 pub struct RemoveArgs {
-    /// Name or id of the node
-    #[arg(value_name = "NODE")]
-    pub node: String,
+    /// Names or ids of the nodes
+    #[arg(value_name = "NODE", required = true)]
+    pub nodes: Vec<String>,
     /// Proceed even if that permanently loses packs that need the lost nodes
     #[arg(long)]
     pub accept_loss: bool,
@@ -275,32 +267,18 @@ pub struct RemoveArgs {
 
 #[derive(Args, Debug)]
 pub struct PlanArgs {
-    /// Stage the drain of a node; may be repeated
+    /// Drain this node; may be repeated
     #[arg(long, value_name = "NODE")]
     pub drain: Vec<String>,
-    /// Stage the removal of a lost or drained node; may be repeated
+    /// Remove this lost or drained node; may be repeated
     #[arg(long, value_name = "NODE")]
     pub remove: Vec<String>,
-    /// Stage cancelling the drain of a node; may be repeated
+    /// Cancel the drain of this node; may be repeated
     #[arg(long, value_name = "NODE")]
     pub keep: Vec<String>,
-    /// Preview with a hypothetical extra node, PROVIDER/REGION or PROVIDER/REGION=SIZE; it is not
-    /// staged
+    /// Add a node, PROVIDER/REGION or PROVIDER/REGION=SIZE; may be repeated
     #[arg(long = "with", value_name = "REGION")]
     pub with: Vec<String>,
-    /// Discard the previously staged changes
-    #[arg(long)]
-    pub clear: bool,
-}
-
-#[derive(Args, Debug)]
-pub struct ApplyArgs {
-    /// The epoch that `farshore cluster plan` showed
-    #[arg(long)]
-    pub epoch: u64,
-    /// Proceed even if that permanently loses packs that need the lost nodes
-    #[arg(long)]
-    pub accept_loss: bool,
 }
 
 #[derive(Args, Debug)]
@@ -337,16 +315,6 @@ pub struct BudgetArgs {
     /// Most that moving shards may cost per day, in the currency of the prices; `none` for no limit
     #[arg(long, value_name = "MONEY")]
     pub spend: Option<String>,
-}
-
-#[derive(Args, Debug)]
-pub struct VerifiedArgs {
-    /// Number of a record whose stripes to recheck
-    #[arg(value_name = "NUMBER")]
-    pub number: Option<u64>,
-    /// Read every shard of the record's stripes again
-    #[arg(long, requires = "number")]
-    pub read: bool,
 }
 
 /// The nodes of a hypothetical outage.

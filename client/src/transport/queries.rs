@@ -60,24 +60,11 @@ impl Operator {
     }
 
     /// Lists the records of data that was re-read after a move, oldest first.
-    pub async fn verifications(&self) -> Result<wire::ListVerificationsReply> {
+    pub async fn verifications(&self) -> Result<Vec<wire::Verification>> {
         let reply = rpc!(self, Short, admin.list_verifications, wire::ListVerificationsRequest {});
-        Ok(reply.await?)
+        Ok(reply.await?.records)
     }
 
-    /// Checks the current state of a verification record's stripes. With `read`, re-reads all their
-    /// shards. `progress` receives the number of stripes scanned and the total.
-    pub async fn check_verification(
-        &self,
-        number: u64,
-        read: bool,
-        mut progress: impl FnMut(u64, u64),
-    ) -> Result<wire::VerificationCheck> {
-        let request = wire::CheckVerificationRequest { number, read };
-        let answers = rpc!(self, Short, admin.check_verification, request);
-        let last = last(answers.await?, |so_far| progress(so_far.looked, so_far.total)).await?;
-        last.found.ok_or_else(cut_short)
-    }
 }
 
 /// Returns the last message of a stream, calling `each` for every message.

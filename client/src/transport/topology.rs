@@ -1,4 +1,4 @@
-//! Topology administration: preview, stage and apply changes. Each change carries the topology
+//! Topology administration: preview and apply changes. Each change carries the topology
 //! epoch that it was planned for, so one of two concurrent changes is rejected.
 
 use super::failover::FailoverConnection;
@@ -94,15 +94,14 @@ impl Operator {
         Operator { connection, entropy }
     }
 
-    /// Previews changes together with the staged ones, or without them if `alone`. `added` are
-    /// hypothetical new nodes.
-    pub async fn plan(&self, changes: &[Change], alone: bool, added: &[NodeRecord]) -> Result<TopologyPlan> {
+    /// Previews changes. `added` are hypothetical new nodes.
+    pub async fn plan(&self, changes: &[Change], added: &[NodeRecord]) -> Result<TopologyPlan> {
         let added = added.iter().cloned().map(Into::into).collect();
         let changes = to_wire(changes)?;
-        self.planned(wire::PlanTopologyRequest { changes, alone, added, ..Default::default() }).await
+        self.planned(wire::PlanTopologyRequest { changes, alone: true, added, ..Default::default() }).await
     }
 
-    /// Previews a migration from one region to another, ignoring staged changes.
+    /// Previews a migration from one region to another.
     pub async fn plan_migration(&self, from: &Region, to: &Region) -> Result<TopologyPlan> {
         let migrate_from = from.to_string();
         let migrate_to = to.to_string();
@@ -116,28 +115,20 @@ impl Operator {
         plan_of(reply.await?).map_err(|e| Error::Protocol(e.to_string()))
     }
 
-    /// Replaces the staged changes and returns the new epoch.
-    pub async fn stage(&self, epoch: u64, changes: &[Change]) -> Result<u64> {
-        let request = wire::StageTopologyRequest { request: self.token(), epoch, changes: to_wire(changes)? };
-        let reply = rpc!(self, Short, admin.stage_topology, request);
-        Ok(reply.await?.epoch)
-    }
-
-    /// Applies these changes, or the staged ones, and returns the new epoch. `accept_loss` gives up
+    /// Applies these changes and returns the new epoch. `accept_loss` gives up
     /// data that only lost nodes have. `recode` re-encodes packs that are too wide for the
     /// remaining nodes.
     pub async fn apply(
         &self,
         epoch: u64,
-        changes: Option<&[Change]>,
+        changes: &[Change],
         accept_loss: bool,
         recode: bool,
     ) -> Result<u64> {
         let request = wire::ApplyTopologyRequest {
             request: self.token(),
             epoch,
-            changes: to_wire(changes.unwrap_or_default())?,
-            staged: changes.is_none(),
+            changes: to_wire(changes)?,
             accept_loss,
             recode,
         };

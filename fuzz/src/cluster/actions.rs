@@ -233,7 +233,7 @@ impl Harness {
         let [from, to] = regions();
         let like = self.client.topology().await?.nodes.pop();
         let added = like.map(|like| NodeRecord { id: NodeId(1), name: name(), ..like });
-        operator.plan(&[Change::Drain(self.last())], true, added.as_slice()).await?;
+        operator.plan(&[Change::Drain(self.last())], added.as_slice()).await?;
         operator.plan_recoding(&[Change::Drain(self.last())], added.as_slice()).await?;
         operator.last_backups().await?;
         operator.plan_migration(&from, &to).await.map(drop)
@@ -243,10 +243,9 @@ impl Harness {
         let operator = self.client.operator()?;
         let [to, from] = regions();
         let mut epoch = self.client.status().await?.epoch;
-        epoch = operator.stage(epoch, &[Change::Drain(self.last())]).await.unwrap_or(epoch);
-        epoch = operator.apply(epoch, None, false, true).await.unwrap_or(epoch);
+        epoch = operator.apply(epoch, &[Change::Drain(self.last())], false, true).await.unwrap_or(epoch);
         epoch =
-            operator.apply(epoch, Some(&[Change::Keep(self.last())]), false, false).await.unwrap_or(epoch);
+            operator.apply(epoch, &[Change::Keep(self.last())], false, false).await.unwrap_or(epoch);
         epoch = operator.migrate(epoch, &from, &to, false).await.unwrap_or(epoch);
         operator.cancel_migration(epoch, &from).await.map(drop)
     }
@@ -254,8 +253,7 @@ impl Harness {
     async fn audit(&self) -> Result<()> {
         let operator = self.client.operator()?;
         let _ = operator.check_audit(None, drop).await?;
-        operator.verifications().await?;
-        operator.check_verification(1, true, |_, _| ()).await.map(drop)
+        operator.verifications().await.map(drop)
     }
 
     async fn explain(&self) -> Result<()> {

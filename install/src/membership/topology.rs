@@ -1,7 +1,7 @@
 //! Membership changes: draining and removing nodes. Every change is planned before it is applied.
 
 use super::enrolments::warn_of_stranded;
-use crate::args::{DrainArgs, Global};
+use crate::args::{DrainArgs, Global, RemoveArgs};
 use crate::exit::{self, Exit};
 use crate::input::nodes::find;
 use crate::input::profile::connect;
@@ -20,7 +20,7 @@ use tokio::time::Instant;
 /// How often `--wait` polls a draining node.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The output of `farshore cluster drain --json` and `farshore cluster remove --json`: one line.
+/// The output of `farshore cluster drain --json` and `farshore cluster remove --json`: one line for each node.
 #[derive(Serialize, JsonSchema)]
 #[serde(tag = "message_type", rename_all = "snake_case")]
 enum Output {
@@ -34,26 +34,48 @@ enum Output {
         name: String,
         /// The new topology epoch.
         epoch: u64,
-        /// Number of shards to move.
+        /// Number of shards to move, for all nodes of the command.
         moves: u64,
         /// Bytes of those shards.
         moved_bytes: u64,
     },
 }
 
-/// Starts or cancels the drain of a node, and optionally waits until the node is retired.
+/// Starts or cancels the drain of nodes, and optionally waits until they are retired.
 pub async fn drain(args: &DrainArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let wait = args.wait.as_deref().map(parse_duration).transpose().map_err(Exit::failure)?;
-    let node = find(&client.topology().await?, &args.node)?;
-    let change = if args.cancel { Change::Keep(node.id) } else { Change::Drain(node.id) };
-    change_now(&client, change, false, args.recode, global).await?;
+    let nodes = find_all(&client, &args.nodes).await?;
+    let change = if args.cancel { Change::Keep } else { Change::Drain };
+    apply(&client, change, &nodes, false, args.recode, global).await?;
     let Some(wait) = wait else { return Ok(exit::OK) };
     let deadline = Instant::now() + wait;
+    for node in &nodes {
+        await_retirement(&client, node, deadline).await?;
+        if !global.json && !global.quiet {
+            println!("node {} is retired{}", node.name, describe_verification(&client, node.id).await?);
+        }
+    }
+    Ok(exit::OK)
+}
+
+/// Removes lost or drained nodes permanently.
+pub async fn remove(args: &RemoveArgs, global: &Global) -> Result<u8, Exit> {
+    let client = connect(global).await?;
+    let nodes = find_all(&client, &args.nodes).await?;
+    apply(&client, Change::Remove, &nodes, args.accept_loss, false, global).await?;
+    Ok(exit::OK)
+}
+
+async fn find_all(client: &Client, names: &[String]) -> Result<Vec<NodeRecord>, Exit> {
+    let topology = client.topology().await?;
+    names.iter().map(|name| find(&topology, name)).collect()
+}
+
+async fn await_retirement(client: &Client, node: &NodeRecord, deadline: Instant) -> Result<(), Exit> {
     loop {
-        let status = client.status().await?;
-        match confirmed_state(&status, node.id) {
-            Some(NodeState::Retired) => return Ok(exit::OK),
+        match confirmed_state(&client.status().await?, node.id) {
+            Some(NodeState::Retired) => return Ok(()),
             Some(NodeState::Up | NodeState::Suspect | NodeState::Down) => {
                 return Err(Exit::failure(format!("the drain of node {} was cancelled", node.name)));
             }
@@ -68,55 +90,64 @@ pub async fn drain(args: &DrainArgs, global: &Global) -> Result<u8, Exit> {
     }
 }
 
+/// What the cluster found when it read back the stripes that left a node. Empty if none did.
+async fn describe_verification(client: &Client, node: NodeId) -> Result<String, Exit> {
+    let records = client.operator()?.verifications().await?;
+    let Some(last) = records.iter().rfind(|record| record.node == node.0) else { return Ok(String::new()) };
+    Ok(format!("; read back {}, with {}", count(last.stripes, "stripe"), count(last.short, "bad shard")))
+}
+
 /// The node's state, if a leader confirmed it. A partitioned replica may not know of the drain.
 fn confirmed_state(status: &ClusterStatus, id: NodeId) -> Option<NodeState> {
     let known = status.nodes.iter().find(|known| known.node.id == id && !status.stale)?;
     Some(known.node.state)
 }
 
-/// Plans a single change and applies it at once, ignoring any staged changes.
-pub async fn change_now(
+/// Plans the same change for each node, and applies all at once.
+async fn apply(
     client: &Client,
-    change: Change,
+    change: fn(NodeId) -> Change,
+    nodes: &[NodeRecord],
     accept_loss: bool,
     recode: bool,
     global: &Global,
 ) -> Result<(), Exit> {
+    let changes = Vec::from_iter(nodes.iter().map(|node| change(node.id)));
     let operator = client.operator()?;
-    let plan = operator.plan(&[change], true, &[]).await?;
+    let plan = operator.plan(&changes, &[]).await?;
     // With `--recode`, the leader reports the remaining objections when the change is applied.
     if !plan.refused.is_empty() && !recode {
         return Err(Exit::failure(plan.refused.join("; ")));
     }
-    if !matches!(change, Change::Keep(_)) {
-        warn_of_stranded(client, |node| node.id == change.node(), global).await?;
+    if !matches!(changes[0], Change::Keep(_)) {
+        warn_of_stranded(client, |other| nodes.iter().any(|node| node.id == other.id), global).await?;
     }
-    let epoch = operator.apply(plan.epoch, Some(&[change]), accept_loss, recode).await?;
-    let node = client.topology().await?.name_of(change.node());
+    let epoch = operator.apply(plan.epoch, &changes, accept_loss, recode).await?;
     if global.json {
-        json::print(&Output::TopologyChange {
-            change: change.as_str(),
-            node: change.node().to_string(),
-            name: node,
-            epoch,
-            moves: plan.moves,
-            moved_bytes: plan.moved_bytes,
-        });
+        for node in nodes {
+            json::print(&Output::TopologyChange {
+                change: changes[0].as_str(),
+                node: node.id.to_string(),
+                name: node.name.to_string(),
+                epoch,
+                moves: plan.moves,
+                moved_bytes: plan.moved_bytes,
+            });
+        }
     } else if !global.quiet {
-        match change {
+        let names = Vec::from_iter(nodes.iter().map(|node| format!("node {}", node.name))).join(" and ");
+        match changes[0] {
             Change::Drain(_) if recode => println!(
-                "draining node {node} and re-encoding the packs that need more nodes than remain; \
-                 it is retired once it is empty"
+                "draining {names} and re-encoding the packs that need more nodes than remain; \
+                 a node is retired once it is empty"
             ),
             Change::Drain(_) => println!(
-                "draining node {node}: {}, {}; it is retired once it is empty",
+                "draining {names}: {}, {}; a node is retired once it is empty",
                 count(plan.moves, "shard"),
                 Bytes(plan.moved_bytes)
             ),
-            Change::Keep(_) => {
-                println!("cancelled the drain of node {node}; moved shards are not moved back")
-            }
-            Change::Remove(_) => println!("removed node {node} from the cluster"),
+            Change::Keep(_) => println!("cancelled the drain of {names}; moved shards are not moved back"),
+            Change::Remove(_) => println!("removed {names} from the cluster"),
         }
     }
     Ok(())

@@ -25,12 +25,11 @@ use farshore_proto::status::{ApiError, allows_stale};
 use farshore_proto::tls::Caller;
 use farshore_proto::wire::admin_client::AdminClient;
 use farshore_proto::wire::{
-    ApplyTopologyRequest, AuditRow, CancelMigrationRequest, CheckVerificationProgress,
-    CheckVerificationRequest, CollectGarbageRequest, ExplainNodeProgress, ExplainNodeRequest,
+    ApplyTopologyRequest, AuditRow, CancelMigrationRequest, CollectGarbageRequest, ExplainNodeProgress, ExplainNodeRequest,
     ExplainStripeReply, ExplainStripeRequest, ExportCatalogueReply, ExportCatalogueRequest, GarbageReport,
     GetUpkeepRequest, ListAuditReply, ListAuditRequest, ListVerificationsReply, ListVerificationsRequest,
     MigrateRequest, NamedShard, NodeStatus, PlanTopologyReply, PlanTopologyRequest, ScrubProgress,
-    ScrubRequest, ScrubStatusReply, ScrubStatusRequest, StageTopologyRequest, StatusReply, StatusRequest,
+    ScrubRequest, ScrubStatusReply, ScrubStatusRequest, StatusReply, StatusRequest,
     TopologyReply, Upkeep, WhatIfProgress, WhatIfRequest, admin_server,
 };
 use std::sync::Arc;
@@ -378,14 +377,6 @@ impl admin_server::Admin for AdminService {
         answer(topology::plan_topology(&self.ctx, request.into_inner()).await)
     }
 
-    async fn stage_topology(
-        &self,
-        request: Request<StageTopologyRequest>,
-    ) -> Result<Response<TopologyReply>, Status> {
-        let caller = self.gate.allow(&request, Reach::Cluster).await?;
-        answer(topology::stage_topology(&self.ctx, &self.gate, caller, request.into_inner()).await)
-    }
-
     async fn apply_topology(
         &self,
         request: Request<ApplyTopologyRequest>,
@@ -425,17 +416,4 @@ impl admin_server::Admin for AdminService {
         answer(maintenance::list_verifications(&self.ctx).await)
     }
 
-    type CheckVerificationStream = ReplyStream<CheckVerificationProgress>;
-
-    async fn check_verification(
-        &self,
-        request: Request<CheckVerificationRequest>,
-    ) -> Result<Response<Self::CheckVerificationStream>, Status> {
-        self.gate.allow(&request, Reach::Cluster).await?;
-        let ctx = self.ctx.clone();
-        let request = request.into_inner();
-        Ok(Response::new(spawn_stream(|sender| async move {
-            maintenance::check_verification(&ctx, request, sender).await
-        })))
-    }
 }

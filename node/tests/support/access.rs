@@ -184,7 +184,6 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
             refused(admin.collect_garbage(wire::CollectGarbageRequest { repo, dry_run: true }).await)
         }
         "Admin/PlanTopology" => refused(admin.plan_topology(wire::PlanTopologyRequest::default()).await),
-        "Admin/StageTopology" => refused(admin.stage_topology(wire::StageTopologyRequest::default()).await),
         "Admin/ApplyTopology" => refused(admin.apply_topology(wire::ApplyTopologyRequest::default()).await),
         "Admin/ExportCatalogue" => refused(admin.export_catalogue(wire::ExportCatalogueRequest {}).await),
         "Admin/ListAudit" => refused(admin.list_audit(wire::ListAuditRequest::default()).await),
@@ -200,9 +199,6 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
         "Admin/SetUpkeep" => refused(admin.set_upkeep(wire::Upkeep::default()).await),
         "Admin/ListVerifications" => {
             refused(admin.list_verifications(wire::ListVerificationsRequest {}).await)
-        }
-        "Admin/CheckVerification" => {
-            refused(admin.check_verification(wire::CheckVerificationRequest::default()).await)
         }
         "Access/Grant" => {
             let request = wire::GrantRequest { client: "guest".into(), role: "put".into(), repo };

@@ -54,13 +54,12 @@ async fn apply(
     client: &Client,
     number: u8,
     epoch: u64,
-    changes: Option<&[wire::TopologyChange]>,
+    changes: &[wire::TopologyChange],
 ) -> Result<u64, ApiError> {
     let request = wire::ApplyTopologyRequest {
         request: raw(&[number; 16]),
         epoch,
-        changes: changes.unwrap_or_default().to_vec(),
-        staged: changes.is_none(),
+        changes: changes.to_vec(),
         accept_loss: false,
         recode: false,
     };
@@ -151,7 +150,7 @@ async fn a_drained_node_is_retired_and_stops_and_of_two_admins_one_wins() {
     let last = [change("drain", cluster.id(2))];
     let seen = plan(&client, &last).await;
     assert!(seen.refused.iter().any(|why| why.contains("find no other node")), "{:?}", seen.refused);
-    let refused = apply(&client, 1, seen.epoch, Some(&last)).await;
+    let refused = apply(&client, 1, seen.epoch, &last).await;
     assert!(
         matches!(&refused, Err(ApiError::Invalid(why)) if why.contains("find no other node")),
         "{refused:?}"
@@ -165,20 +164,12 @@ async fn a_drained_node_is_retired_and_stops_and_of_two_admins_one_wins() {
         |at: usize| seen.nodes.iter().find(|n| n.node.as_ref().unwrap().id == cluster.id(at).0).unwrap();
     assert!(row(0).before > 0 && row(0).after == 0 && row(3).after == row(0).before);
 
-    // A second admin restages the change, so the first admin's apply is rejected as stale.
-    let stage =
-        wire::StageTopologyRequest { request: raw(&[2; 16]), epoch: seen.epoch, changes: first.to_vec() };
-    let staged = client.admin.clone().stage_topology(stage).await.unwrap().into_inner().epoch;
-    assert_eq!(staged, seen.epoch + 1);
-    let other = wire::StageTopologyRequest { request: raw(&[3; 16]), epoch: staged, changes: first.to_vec() };
-    client.admin.clone().stage_topology(other).await.unwrap();
-    let late = apply(&client, 4, staged, None).await;
-    assert!(matches!(&late, Err(ApiError::Exists(why)) if why.contains("epoch")), "{late:?}");
     // Retry, since a briefly unreachable node cannot accept the drained node's shards.
-    eventually(20, "it is taken", || async { apply(&client, 5, staged + 1, None).await.is_ok() }).await;
-    assert_eq!(apply(&client, 5, staged + 1, None).await, Ok(staged + 2), "the call is idempotent");
-    let lost = apply(&client, 6, staged + 1, Some(&first)).await;
-    assert!(matches!(lost, Err(ApiError::Exists(_))), "{lost:?}");
+    eventually(20, "it is taken", || async { apply(&client, 5, seen.epoch, &first).await.is_ok() }).await;
+    assert_eq!(apply(&client, 5, seen.epoch, &first).await, Ok(seen.epoch + 1), "the call is idempotent");
+    // A second admin has planned at the same epoch.
+    let lost = apply(&client, 6, seen.epoch, &first).await;
+    assert!(matches!(&lost, Err(ApiError::Exists(why)) if why.contains("epoch")), "{lost:?}");
 
     let client = cluster.client("operator", 1);
     eventually(30, "it is empty and retired, and its vote has moved", || async {
@@ -203,7 +194,7 @@ async fn a_drained_node_is_retired_and_stops_and_of_two_admins_one_wins() {
     .await;
     let gone = [change("remove", cluster.id(4))];
     let seen = plan(&client, &gone).await;
-    apply(&client, 7, seen.epoch, Some(&gone)).await.unwrap();
+    apply(&client, 7, seen.epoch, &gone).await.unwrap();
     // If the lost node held the shard, wait for its repair.
     let held = [change("remove", cluster.id(3))];
     eventually(15, "removing the one that has its shards is refused", || async {

@@ -231,7 +231,7 @@ async fn wait_until_drained(
     if global.json {
         json::print(&Output::Ended { state: "done", from: from.to_string() });
     } else if !global.quiet {
-        println!("region {from} is empty and its nodes are retired; see farshore cluster verified");
+        println!("region {from} is empty and its nodes are retired");
     }
     Ok(exit::OK)
 }

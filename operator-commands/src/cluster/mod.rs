@@ -1,7 +1,6 @@
 //! `farshore cluster`: dispatches its subcommands.
 
 mod access;
-mod apply;
 mod audit;
 pub mod budget;
 mod clock;
@@ -18,12 +17,10 @@ mod offboard;
 mod plan;
 mod quota;
 mod rebuild_catalogue;
-mod remove;
 mod renew;
 mod repair;
 mod scrub;
 mod status;
-mod verified;
 mod what_if;
 
 use crate::args::{ClusterCommand, Global};
@@ -42,12 +39,10 @@ pub fn run(command: ClusterCommand, global: &Global) -> LocalBoxFuture<'_, Resul
             ClusterCommand::Repair(args) => repair::run(&args, global).await,
             ClusterCommand::Explain(args) => explain::run(&args, global).await,
             ClusterCommand::Drain(args) => topology::drain(&args, global).await,
-            ClusterCommand::Remove(args) => remove::run(&args, global).await,
+            ClusterCommand::Remove(args) => topology::remove(&args, global).await,
             ClusterCommand::Plan(args) => plan::run(&args, global).await,
-            ClusterCommand::Apply(args) => apply::run(&args, global).await,
             ClusterCommand::Migrate(args) => migrate::run(&args, global).await,
             ClusterCommand::Budget(args) => budget::run(&args, global).await,
-            ClusterCommand::Verified(args) => verified::run(&args, global).await,
             ClusterCommand::WhatIf(args) => what_if::run(&args, global).await,
             ClusterCommand::Grant(args) => access::grant(&args, global).await,
             ClusterCommand::Revoke(args) => access::revoke(&args, global).await,

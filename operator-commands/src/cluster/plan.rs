@@ -20,7 +20,7 @@ use farshore_core::units::Bytes;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-/// Stages the requested changes and shows the effect of all staged changes.
+/// Shows the effect of the changes.
 pub(crate) async fn run(args: &PlanArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let topology = client.topology().await?;
@@ -36,12 +36,7 @@ pub(crate) async fn run(args: &PlanArgs, global: &Global) -> Result<u8, Exit> {
     }
     let added = args.with.iter().enumerate().map(|(at, text)| hypothetical_node(at, text));
     let added = added.collect::<Result<Vec<_>, _>>()?;
-    let operator = client.operator()?;
-    let mut shown = operator.plan(&asked, args.clear, &added).await?;
-    if args.clear || !asked.is_empty() {
-        let epoch = operator.stage(shown.epoch, &shown.changes).await?;
-        shown.epoch = epoch;
-    }
+    let shown = client.operator()?.plan(&asked, &added).await?;
     let recoding = growth::predict(&client, &shown.changes, &added).await?;
     if global.json {
         json::print(&Output::new(&shown, recoding, &topology));
@@ -51,15 +46,15 @@ pub(crate) async fn run(args: &PlanArgs, global: &Global) -> Result<u8, Exit> {
     Ok(exit::OK)
 }
 
-/// The output of `farshore cluster plan --json`: the staged changes and their effect.
+/// The output of `farshore cluster plan --json`: the changes and their effect.
 #[derive(Serialize, JsonSchema)]
 #[serde(tag = "message_type", rename_all = "snake_case")]
 enum Output {
     TopologyPlan {
-        /// The epoch to pass to `cluster apply --epoch`.
+        /// The topology epoch.
         epoch: u64,
-        /// The staged changes.
-        changes: Vec<StagedChange>,
+        /// The changes.
+        changes: Vec<PlannedChange>,
         /// Number of packs examined.
         packs: u64,
         /// Number of shards that would move.
@@ -86,7 +81,7 @@ enum Output {
 }
 
 #[derive(Serialize, JsonSchema)]
-struct StagedChange {
+struct PlannedChange {
     /// The kind of change.
     #[schemars(extend("enum" = ["drain", "keep", "remove"]))]
     change: &'static str,
@@ -180,7 +175,7 @@ impl Redundancy {
 
 impl Output {
     fn new(plan: &TopologyPlan, recoding: Option<Recoding>, topology: &Topology) -> Self {
-        let changes = plan.changes.iter().map(|change| StagedChange {
+        let changes = plan.changes.iter().map(|change| PlannedChange {
             change: change.as_str(),
             node: change.node().to_string(),
             name: topology.name_of(change.node()),
@@ -232,9 +227,8 @@ fn as_text(plan: &TopologyPlan, recoding: Option<&Recoding>, topology: &Topology
 }
 
 fn changes_text(plan: &TopologyPlan, topology: &Topology) -> String {
-    let line = |change: &Change| format!("  {} {}\n", change.as_str(), topology.name_of(change.node()));
-    let changes: String = plan.changes.iter().map(line).collect();
-    format!("epoch {}\n{}", plan.epoch, if changes.is_empty() { "  nothing is staged\n" } else { &changes })
+    let line = |change: &Change| format!("{} {}\n", change.as_str(), topology.name_of(change.node()));
+    plan.changes.iter().map(line).collect()
 }
 
 fn moves_text(plan: &TopologyPlan) -> String {
@@ -310,8 +304,6 @@ fn verdict_text(plan: &TopologyPlan) -> String {
     if !plan.refused.is_empty() {
         out += "would be refused\n";
         out.extend(plan.refused.iter().map(|why| format!("  {why}\n")));
-    } else if !plan.changes.is_empty() {
-        out += &format!("next: farshore cluster apply --epoch {}\n", plan.epoch);
     }
     out
 }

@@ -252,7 +252,7 @@ impl MigrationRequest {
 pub(super) async fn cancel(client: &Client, from: &Region) -> bool {
     for _ in 0..ATTEMPTS {
         let Ok(operator) = client.operator() else { return false };
-        if let Ok(plan) = operator.plan(&[], true, &[]).await {
+        if let Ok(plan) = operator.plan(&[], &[]).await {
             match operator.cancel_migration(plan.epoch, from).await {
                 Ok(_) => return true,
                 Err(Error::Invalid(_)) => return false,
@@ -296,6 +296,6 @@ pub(super) async fn reset_and_remove_lost(
     if remove.is_empty() {
         return Ok(());
     }
-    let epoch = operator.plan(&[], true, &[]).await.map_err(to_text)?.epoch;
-    operator.apply(epoch, Some(&remove), true, false).await.map_err(to_text).map(drop)
+    let epoch = operator.plan(&[], &[]).await.map_err(to_text)?.epoch;
+    operator.apply(epoch, &remove, true, false).await.map_err(to_text).map(drop)
 }

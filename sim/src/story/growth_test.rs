@@ -90,7 +90,7 @@ async fn packs_that_need_a_region_are_re_encoded_when_it_is_removed_again() {
     let client = site.agent.client().clone();
     let operator = client.operator().unwrap();
     operator
-        .apply(operator.plan(&lost, true, &[]).await.unwrap().epoch, Some(&lost), false, false)
+        .apply(operator.plan(&lost, &[]).await.unwrap().epoch, &lost, false, false)
         .await
         .unwrap();
     sleep(MINUTES * 2).await;

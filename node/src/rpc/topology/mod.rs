@@ -1,4 +1,4 @@
-//! Topology calls: plan, stage and apply changes, and migrate regions. Any node can serve them. It
+//! Topology calls: plan and apply changes, and migrate regions. Any node can serve them. It
 //! validates against a linearizable view, and the command is refused if the topology epoch has
 //! changed since.
 
@@ -18,7 +18,7 @@ use farshore_proto::status::ApiError;
 use farshore_proto::tls::Caller;
 use farshore_proto::wire::{
     ApplyTopologyRequest, CancelMigrationRequest, MigrateRequest, PlanTopologyReply, PlanTopologyRequest,
-    StageTopologyRequest, TopologyChange, TopologyReply,
+    TopologyChange, TopologyReply,
 };
 
 /// Previews changes without applying them.
@@ -26,14 +26,11 @@ pub(crate) async fn plan_topology(
     ctx: &NodeContext,
     request: PlanTopologyRequest,
 ) -> Result<PlanTopologyReply, ApiError> {
-    let asked = changes_of(request.changes)?;
+    let mut changes = changes_of(request.changes)?;
     let added: Vec<NodeRecord> =
         list(request.added, TOPOLOGY_CHANGES_MAX, "hypothetical nodes", NodeRecord::try_from)?;
     let view = confirmed(ctx).await?;
     let intent = view.intent().map_err(internal)?;
-    let mut changes = if request.alone { Vec::new() } else { intent.staged };
-    changes.retain(|staged| asked.iter().all(|change| change.node() != staged.node()));
-    changes.extend(asked);
     let moved = parse_regions(&request.migrate_from, &request.migrate_to)?;
     if let Some((from, _)) = &moved {
         let leaving = leaving(&view, from)?;
@@ -42,19 +39,6 @@ pub(crate) async fn plan_topology(
     }
     let found = assess(ctx, &view, &changes, &added, moved.as_ref(), false).await?;
     Ok(found.into_wire(intent.epoch, changes))
-}
-
-/// Replaces the staged changes.
-pub(crate) async fn stage_topology(
-    ctx: &NodeContext,
-    gate: &Gate,
-    caller: Caller,
-    request: StageTopologyRequest,
-) -> Result<TopologyReply, ApiError> {
-    let token = token(&request.request)?;
-    let epoch = request.epoch;
-    let changes = changes_of(request.changes)?;
-    submit(ctx, gate, caller, epoch, Command::StageTopology { request: token, epoch, changes }).await
 }
 
 /// Validates and applies changes.
@@ -68,17 +52,15 @@ pub(crate) async fn apply_topology(
     let epoch = request.epoch;
     let view = confirmed(ctx).await?;
     let intent = view.intent().map_err(internal)?;
-    // A retry after a lost reply: the staged changes are gone, but the request id identifies it.
+    // A retry after a lost reply: the epoch has moved on, but the request id identifies it.
     let again = intent.epoch.checked_sub(1) == Some(epoch) && intent.request == token;
-    let changes = if request.staged { intent.staged } else { changes_of(request.changes)? };
+    let changes = changes_of(request.changes)?;
     if !again && intent.epoch != epoch {
         return Err(Refusal::StaleTopology(intent.epoch).into());
     }
     if !again {
         if changes.is_empty() {
-            return Err(ApiError::Invalid(
-                "nothing is staged; `farshore cluster plan` stages changes".into(),
-            ));
+            return Err(ApiError::Invalid("name the nodes to drain or remove".into()));
         }
         let found = assess(ctx, &view, &changes, &[], None, request.recode).await?;
         if !found.refused.is_empty() {
