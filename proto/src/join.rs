@@ -62,7 +62,7 @@ impl fmt::Debug for JoinCode {
 
 /// The text is not a valid join code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("invalid join code: expected HOST:PORT/ and 64 hex digits, as `farshore cluster invite` prints")]
+#[error("invalid join code: expected HOST:PORT/ and 64 hex digits, as `farshore invite` prints")]
 pub struct BadCode;
 
 impl FromStr for JoinCode {

@@ -1,20 +1,39 @@
 //! `farshore join`: redeems a code of `farshore invite`, and makes that cluster the default.
 
-use crate::args::{Global, JoinMachineArgs};
+use crate::args::{Global, JoinArgs};
 use crate::exit::{self, Exit};
 use crate::install::membership::invitation::Welcome;
 use crate::install::membership::joining;
-use crate::install::node::enrol::{profile_of, read_code, redeem};
+use crate::install::node::enrol::{check_writable, profile_of, read_code, redeem};
 use crate::output::terminal::print_info;
+use farshore_sdk::{files, home};
 
 /// Runs `farshore join`.
-pub async fn run(args: &JoinMachineArgs, global: &Global) -> Result<u8, Exit> {
-    joining::check(global, true)?;
+pub async fn run(args: &JoinArgs, global: &Global) -> Result<u8, Exit> {
+    match &args.write {
+        Some(file) if file.exists() => {
+            return Err(Exit::failure(format!("{} exists; name another file with --write", file.display())));
+        }
+        Some(file) => check_writable(file)?,
+        None => joining::check(global, true)?,
+    }
     let joined = redeem(&read_code(&args.code)?, None).await?;
-    let other =
-        |_| Exit::failure("this code is not from `farshore invite`, and is now used up; get a new one");
-    let welcome: Welcome = serde_json::from_str(&joined.extra).map_err(other)?;
-    joining::finish(&profile_of(&joined, welcome.endpoints.clone()), &welcome, global).await?;
+    let Ok(welcome) = serde_json::from_str::<Welcome>(&joined.extra) else {
+        let profile = profile_of(&joined, joined.extra.lines().map(String::from).collect());
+        let file = match &args.write {
+            Some(file) => file.clone(),
+            None => home::secrets_dir()?.join(format!("{}.toml", profile.cluster.short())),
+        };
+        files::write(&file, &profile.to_toml(), true)?;
+        let next = format!("FARSHORE_PROFILE={} farshore -r REPOSITORY snapshots", file.display());
+        print_info(global, &format!("{} has joined the cluster. Try:\n  {next}", joined.who));
+        return Ok(exit::OK);
+    };
+    let profile = profile_of(&joined, welcome.endpoints.clone());
+    if let Some(file) = &args.write {
+        files::write(file, &profile.to_toml(), true)?;
+    }
+    joining::finish(&profile, &welcome, global).await?;
     if welcome.operator.is_some() {
         print_info(global, "You are an operator now. Check that your ssh reaches the nodes: farshore setup");
         return Ok(exit::OK);

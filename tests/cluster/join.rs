@@ -10,12 +10,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-/// Starts `cluster invite`, and returns the code and the waiting process.
+/// Starts `invite`, and returns the code and the waiting process.
 fn invite(dev: &Dev, dir: &Path, args: &[&str]) -> (String, Child) {
     let mut command = farshore();
     command
         .envs(dev.env())
-        .args(["cluster", "invite", "--listen", "127.0.0.1:0", "--dir"])
+        .args(["invite", "--listen", "127.0.0.1:0", "--dir"])
         .arg(dir)
         .args(args);
     // The code contains this host's name, which is replaced with loopback below.
@@ -46,9 +46,9 @@ fn a_code_lets_one_machine_in_and_certificates_change_while_it_runs() {
     // A client gets a role and is limited to it.
     let profile = work.path().join("laptop.toml");
     let join = |code: &str, file: &Path| {
-        farshore().args(["cluster", "join", code, "--write"]).arg(file).output().unwrap()
+        farshore().args(["join", code, "--write"]).arg(file).output().unwrap()
     };
-    let (code, mut inviting) = invite(&dev, &dir, &["--client", "laptop", "--role", "append-only"]);
+    let (code, mut inviting) = invite(&dev, &dir, &["laptop", "--role", "append-only"]);
     let guessed =
         format!("{}{}", &code[..code.len() - 4], if code.ends_with("0000") { "1111" } else { "0000" });
     assert_eq!(join(&guessed, &profile).status.code(), Some(12), "a wrong code is refused");
@@ -67,7 +67,7 @@ fn a_code_lets_one_machine_in_and_certificates_change_while_it_runs() {
     assert_eq!(with(&profile, &dev, &["snapshots"]).status.code(), Some(16), "at once");
     // Inviting the name again would give a stolen certificate its access back.
     let again =
-        ["cluster", "invite", "--dir", dir.to_str().unwrap(), "--client", "laptop", "--role", "backup"];
+        ["invite", "--dir", dir.to_str().unwrap(), "laptop", "--role", "backup"];
     dev.fails(&again, 1, "invite another name");
 
     // A node joins.

@@ -195,8 +195,8 @@ def join(network, program, _):
     wait_for("the cluster forms", lambda: "3 of 3 nodes up" in laptop.run(f"{env}; farshore cluster status || true", user="admin"))
     laptop.operate(f"{env}; farshore init")
     for invite, guest, command in [
-        ("cluster invite --node a2=a/x=a.example.org:7401", a, "node join --store /srv/two"),
-        ("cluster invite --node w=w/x=nas2.example.org:7400", nas2, "node join --witness"),
+        ("invite --node a2=a/x=a.example.org:7401", a, "node join --store /srv/two"),
+        ("invite --node w=w/x=nas2.example.org:7400", nas2, "node join --witness"),
         ("invite web1", web1, "join"),
     ]:
         with ThreadPoolExecutor() as pool:

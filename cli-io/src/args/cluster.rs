@@ -1,8 +1,6 @@
 //! Flags of `farshore node` and `farshore cluster`.
 
 use clap::{Args, Subcommand};
-use farshore_core::catalogue::Role;
-use farshore_core::topology::Name;
 use farshore_core::units::parse_duration;
 use std::path::PathBuf;
 
@@ -11,7 +9,7 @@ pub enum NodeCommand {
     /// Run a storage node until it is stopped
     #[command(after_help = "Examples:\n  farshore node run --config /etc/farshore/node.toml")]
     Run(NodeRunArgs),
-    /// Make this machine a node, with a code from `cluster invite` or a bundle from `cluster init`
+    /// Make this machine a node, with a code from `invite --node` or a bundle from `cluster init`
     ///
     /// With --store, --witness or --bundle, it installs the node's systemd unit and starts it. Otherwise
     /// it writes only the certificate and the configuration.
@@ -179,18 +177,6 @@ pub enum ClusterCommand {
     /// Delete every snapshot of a repository permanently; needs no repository key
     #[command(after_help = "Examples:\n  farshore cluster empty old --yes-remove-every-snapshot")]
     Empty(EmptyArgs),
-    /// Print a one-time code for a new node or client, and wait until it is used
-    ///
-    /// For a machine that is to back up, use `farshore invite`, which also gives it a repository and a key.
-    #[command(after_help = "Examples:\n  \
-        farshore cluster invite --dir cluster --client laptop --role backup\n  \
-        farshore cluster invite --dir cluster --node c1=gcp/eu=c1:7400")]
-    Invite(InviteArgs),
-    /// Get a client profile with a code from `farshore cluster invite`
-    ///
-    /// It takes a code of `cluster invite`. For one of `farshore invite`, use `farshore join`.
-    #[command(after_help = "Examples:\n  farshore cluster join --write profile.toml")]
-    Join(JoinArgs),
     /// Renew certificates or rotate the certificate authority, without restarting nodes
     #[command(after_help = "Examples:\n  \
         farshore cluster renew --dir cluster --days 825\n  \
@@ -344,36 +330,8 @@ pub struct WhatIfArgs {
 }
 
 #[derive(Args, Debug)]
-pub struct InviteArgs {
-    /// Directory of the cluster's CA key [default: that of the profile]
-    #[arg(long, value_name = "DIR")]
-    pub dir: Option<PathBuf>,
-    /// Invite a node with this name, region and address
-    #[arg(long, value_name = "NAME=PROVIDER/REGION=HOST:PORT", conflicts_with = "client")]
-    pub node: Option<String>,
-    /// Invite a client with this name
-    #[arg(long, value_name = "NAME")]
-    pub client: Option<Name>,
-    /// Role to grant the client, as in `farshore cluster grant`; --repo limits it to one repository
-    #[arg(long, value_name = "ROLE", requires = "client")]
-    pub role: Option<Role>,
-    #[command(flatten)]
-    pub invitation: super::InvitationArgs,
-}
-
-#[derive(Args, Debug)]
-pub struct JoinArgs {
-    /// The code from `farshore cluster invite`; omit it to be prompted, since other users can read
-    /// arguments
-    pub code: Option<String>,
-    /// Where to write the client's profile [default: profile.toml]
-    #[arg(long, value_name = "PATH")]
-    pub write: Option<PathBuf>,
-}
-
-#[derive(Args, Debug)]
 pub struct NodeJoinArgs {
-    /// The code from `farshore cluster invite`; omit it to be prompted, since other users can read
+    /// The code from `farshore invite --node`; omit it to be prompted, since other users can read
     /// arguments
     pub code: Option<String>,
     /// The node's data directory or bucket; ?capacity=SIZE replaces nine tenths of the free space

@@ -1,14 +1,15 @@
 //! Flags of `farshore invite` and `farshore join`.
 
 use clap::Args;
+use farshore_core::catalogue::Role;
 use farshore_core::topology::Name;
 use std::path::PathBuf;
 
 #[derive(Args, Debug)]
 #[command(group(clap::ArgGroup::new("through_ssh").args(["ssh", "hosts"])))]
-pub struct InviteMachineArgs {
+pub struct InviteArgs {
     /// Name of the machine, and of its repository
-    #[arg(required_unless_present = "hosts")]
+    #[arg(required_unless_present_any = ["hosts", "node"])]
     pub name: Option<Name>,
     /// Invite through ssh each host in this file, or `-`, which has a line `[NAME] [USER@]HOST` for each
     #[arg(long, value_name = "FILE", conflicts_with_all = ["name", "operator", "listen", "advertise", "ttl"])]
@@ -22,6 +23,13 @@ pub struct InviteMachineArgs {
     /// Make a second operator, who gets the CA key and can run `setup` and `invite`
     #[arg(long)]
     pub operator: bool,
+    /// Give it only this role of `cluster grant`, and no repository or key; --repo limits it to one repository
+    #[arg(long, value_name = "ROLE", conflicts_with_all = ["through_ssh", "operator", "replace"])]
+    pub role: Option<Role>,
+    /// Invite a storage node with this name, region and address
+    #[arg(long, value_name = "NAME=PROVIDER/REGION=HOST:PORT",
+        conflicts_with_all = ["name", "through_ssh", "operator", "replace", "role"])]
+    pub node: Option<String>,
     /// Move the name to this machine, although the one that has it still answers
     #[arg(long)]
     pub replace: bool,
@@ -49,7 +57,10 @@ pub struct InvitationArgs {
 }
 
 #[derive(Args, Debug)]
-pub struct JoinMachineArgs {
+pub struct JoinArgs {
     /// The code from `farshore invite`; omit it to be prompted, since other users can read arguments
     pub code: Option<String>,
+    /// Write the profile to this file; a code of `invite --role` changes no default
+    #[arg(long, value_name = "PATH")]
+    pub write: Option<PathBuf>,
 }

@@ -324,8 +324,10 @@ pub enum Command {
   farshore invite laptop
   farshore invite web1 --ssh admin@web1 --sudo
   farshore invite --hosts hosts.txt --sudo
-  farshore invite bob --operator")]
-    Invite(InviteMachineArgs),
+  farshore invite bob --operator
+  farshore invite monitor --role audit
+  farshore invite --node c1=gcp/eu=c1:7400")]
+    Invite(InviteArgs),
     /// Show or change the settings of all invited machines
     ///
     /// Without arguments it shows the fleet's settings, and the machines that differ.
@@ -337,7 +339,7 @@ pub enum Command {
     /// Join a cluster with a code from `invite`, and make it the default
     #[command(after_help = "Examples:
   farshore join")]
-    Join(JoinMachineArgs),
+    Join(JoinArgs),
     /// Demonstrate backup, region loss, restore and repair locally
     ///
     /// Starts a temporary cluster, backs up a directory, stops a region, restores and compares the

@@ -9,7 +9,7 @@ use clap::parser::ValueSource;
 const CLUSTER_FLAGS: [&str; 3] = ["repo", "repository-file", "profile"];
 
 /// The commands that connect to no cluster. A name also stands for its subcommands.
-const UNCONNECTED: [&str; 21] = [
+const UNCONNECTED: [&str; 20] = [
     "cache",
     "completion",
     "demo",
@@ -19,7 +19,6 @@ const UNCONNECTED: [&str; 21] = [
     "unlock",
     "version",
     "cluster init",
-    "cluster join",
     "node join",
     "node ready",
     "node recover",

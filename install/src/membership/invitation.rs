@@ -25,7 +25,7 @@ use tokio::time::Instant;
 /// Wrong codes tolerated before the invitation is cancelled, to stop guessing.
 const TRIES_MAX: u32 = 10;
 
-/// What `farshore invite` sends with the certificate, as JSON. `cluster invite` sends only the endpoints.
+/// What `farshore invite` sends with the certificate, as JSON. With `--role` it sends only the endpoints.
 #[derive(Serialize, Deserialize)]
 pub struct Welcome {
     pub endpoints: Vec<String>,

@@ -9,8 +9,6 @@ mod explain;
 mod export;
 mod history;
 mod init;
-mod invite;
-mod join;
 mod migrate;
 mod nodes;
 mod offboard;
@@ -47,8 +45,6 @@ pub fn run(command: ClusterCommand, global: &Global) -> LocalBoxFuture<'_, Resul
             ClusterCommand::Grant(args) => access::grant(&args, global).await,
             ClusterCommand::Revoke(args) => access::revoke(&args, global).await,
             ClusterCommand::Offboard(args) => Box::pin(offboard::run(&args, global)).await,
-            ClusterCommand::Invite(args) => invite::run(&args, global).await,
-            ClusterCommand::Join(args) => join::run(&args).await,
             ClusterCommand::Renew(args) => renew::run(&args, global).await,
             ClusterCommand::Clients => access::clients(global).await,
             ClusterCommand::Quota(args) => quota::run(&args, global).await,

@@ -2,7 +2,7 @@
 
 use super::inviter::Inviter;
 use super::{hosts, is_here};
-use crate::args::{Global, InviteMachineArgs};
+use crate::args::{Global, InviteArgs};
 use crate::exit::{self, Exit};
 use crate::install::local::sheet;
 use crate::install::machines::clients::{AT_ONCE, Namesake, Newcomer, Registry};
@@ -44,7 +44,7 @@ struct Outcome {
     next: String,
 }
 
-pub(super) async fn run(dir: &Path, args: &InviteMachineArgs, global: &Global) -> Result<u8, Exit> {
+pub(super) async fn run(dir: &Path, args: &InviteArgs, global: &Global) -> Result<u8, Exit> {
     let path = args.hosts.as_deref().filter(|path| *path != "-").unwrap_or("/dev/stdin".as_ref());
     let hosts = hosts::parse(&files::read(path)?)
         .map_err(|why| Exit::failure(format!("{}: {why}", path.display())))?;

@@ -1,6 +1,6 @@
 //! The steps of an invitation, for one machine or for many.
 
-use crate::args::{Global, InviteMachineArgs};
+use crate::args::{Global, InviteArgs};
 use crate::exit::Exit;
 use crate::input::{profile, secret};
 use crate::install::machines::clients::{Namesake, Newcomer, Registry};
@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// What the cluster had when the command began.
 pub(super) struct Inviter<'a> {
     pub client: Client,
-    pub args: &'a InviteMachineArgs,
+    pub args: &'a InviteArgs,
     pub global: &'a Global,
     clients: BTreeMap<Name, KnownClient>,
     /// The repositories that have jobs.
@@ -35,7 +35,7 @@ pub(super) struct Inviter<'a> {
 
 impl<'a> Inviter<'a> {
     /// Refuses these names if the cluster has no place for all of them.
-    pub async fn new(names: &[&Name], args: &'a InviteMachineArgs, global: &'a Global) -> Result<Self, Exit> {
+    pub async fn new(names: &[&Name], args: &'a InviteArgs, global: &'a Global) -> Result<Self, Exit> {
         let client = profile::connect(global).await?;
         let listed = client.operator()?.clients().await?;
         if listed.is_empty() {

@@ -3,8 +3,10 @@
 mod batch;
 pub mod hosts;
 mod inviter;
+mod node;
+mod role;
 
-use crate::args::{Global, InviteMachineArgs};
+use crate::args::{Global, InviteArgs};
 use crate::exit::{self, Exit};
 use crate::input::profile;
 use crate::input::signals::stop_signal;
@@ -31,9 +33,15 @@ enum Way<'a> {
 }
 
 /// Runs `farshore invite`.
-pub async fn run(args: &InviteMachineArgs, global: &Global) -> Result<u8, Exit> {
+pub async fn run(args: &InviteArgs, global: &Global) -> Result<u8, Exit> {
     let dir = local_cluster::given_or_with_authority(args.dir.as_deref(), global.profile())?;
+    if let Some(text) = &args.node {
+        return Box::pin(node::run(text, &dir, &args.invitation, global)).await.map(|()| exit::OK);
+    }
     let Some(name) = &args.name else { return Box::pin(batch::run(&dir, args, global)).await };
+    if let Some(role) = args.role {
+        return Box::pin(role::run(name, role, &dir, &args.invitation, global)).await.map(|()| exit::OK);
+    }
     let login = args.ssh.as_deref().map(str::parse::<Login>).transpose();
     let login = login.map_err(|why| Exit::failure(format!("--ssh: {why}")))?;
     // A client's code needs no SSH, unless another machine may have the name.

@@ -1,70 +1,25 @@
-//! `farshore cluster invite`: admits a node, or a client with a role.
+//! `farshore invite --node`: admits a storage node, and sends it its configuration.
 
-use crate::args::DATA_DIR;
-use crate::args::{Global, InviteArgs};
-use crate::exit::{self, Exit};
+use crate::args::{DATA_DIR, Global, InvitationArgs};
+use crate::exit::Exit;
 use crate::input::profile::connect;
 use crate::install::local::sheet;
-use crate::install::membership::enrolments::Enrolment;
-use crate::install::membership::grants::{FIRST_GRANT, scope};
 use crate::install::membership::growth::{self, VOIDS_SHEET};
-use crate::install::membership::invitation::{Invitation, endpoints, refuse_revoked};
+use crate::install::membership::invitation::Invitation;
 use crate::install::membership::topology::hypothetical_node;
 use crate::install::node::addresses::{HTTP_PORT, host_of, parse_node};
 use crate::install::node::roster::{Roster, RosterNode};
-use farshore_client::Client;
-use farshore_core::topology::{Name, NodeRecord, NodeState};
+use farshore_core::topology::{NodeRecord, NodeState};
 use farshore_proto::join::Guest;
 use farshore_proto::tls::Caller;
-use farshore_sdk::local_cluster::given_or_with_authority;
 use farshore_sdk::provision::node_config::NodeConfig;
-use farshore_sdk::provision::setup::NewNode;
 use std::path::Path;
 
 /// Prints a code and waits until a machine redeems it.
-pub(crate) async fn run(args: &InviteArgs, global: &Global) -> Result<u8, Exit> {
-    let client = connect(global).await?;
-    let dir = given_or_with_authority(args.dir.as_deref(), global.profile())?;
-    let open = Invitation::open(&dir, &args.invitation, &client, global);
-    match (&args.node, &args.client) {
-        (Some(text), _) => invite_node(parse_node(text)?, open.await?, &dir, &client).await?,
-        (None, Some(name)) => {
-            refuse_revoked(&client, name).await?;
-            let guest = Guest::Client(name.clone());
-            let invitation = open.await?;
-            let endpoints = endpoints(&client).await?;
-            let enrolment = Enrolment::new(&invitation.authority, &endpoints);
-            let who = invitation.admit(&guest, "cluster join", &endpoints).await?;
-            println!("{who} has joined; the code is used up");
-            enrolment.record(&client, name, false, global).await;
-            grant(&client, name, args, global).await?;
-        }
-        (None, None) => {
-            return Err(Exit::failure("give either --node NAME=PROVIDER/REGION=HOST:PORT or --client NAME"));
-        }
-    }
-    Ok(exit::OK)
-}
-
-async fn grant(client: &Client, name: &Name, args: &InviteArgs, global: &Global) -> Result<(), Exit> {
-    let Some(role) = args.role else {
-        println!("No role was granted. Next: farshore cluster grant {name} backup --repo REPOSITORY");
-        return Ok(());
-    };
-    let first = client.operator()?.grant(name, role, scope(client, global).await?).await?;
-    println!("{name} has the role {role}");
-    if first {
-        println!("{FIRST_GRANT}");
-    }
-    Ok(())
-}
-
-async fn invite_node(
-    new: NewNode,
-    invitation: Invitation<'_>,
-    dir: &Path,
-    client: &Client,
-) -> Result<(), Exit> {
+pub(super) async fn run(text: &str, dir: &Path, args: &InvitationArgs, global: &Global) -> Result<(), Exit> {
+    let new = parse_node(text)?;
+    let client = &connect(global).await?;
+    let invitation = Invitation::open(dir, args, client, global).await?;
     let members = client.topology().await?.nodes.into_iter().filter(|node| node.state != NodeState::Retired);
     let (same, others): (Vec<_>, Vec<_>) = members.partition(|node| node.name == new.name);
     // Inviting an identical node again renews its certificate and keeps its key.
