@@ -148,7 +148,7 @@ impl EmbeddedOptions {
         let error = match Box::pin(lifecycle.run(levelled, serve, stopped.map(|_| Ok(())))).await {
             Ok(Ended::Stopped) => return Some(lock),
             Ok(Ended::NeedsRecovery(why)) => Error::failure(format!(
-                "{why}; continue with: farshore up --recover --dir {}",
+                "{why}; continue with: farshore setup --recover --dir {}",
                 files::shell_word(&dir)
             )),
             Err(error) => error,

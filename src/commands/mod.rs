@@ -111,7 +111,6 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
         )));
     }
     let reads_stores = match &cli.command {
-        Command::Up(args) => args.cluster.recover,
         Command::Setup { cluster, .. } => cluster.recover,
         Command::Copy(args) => !args.from_stores.is_empty(),
         command => is_offline || matches!(command, Command::Cluster(ClusterCommand::RebuildCatalogue(_))),

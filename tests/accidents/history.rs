@@ -3,7 +3,7 @@
 use crate::cluster::up::{bucket, from_stores};
 use crate::harness::runner::{assert_restores, bare, failed, passed};
 use crate::harness::s3::S3;
-use crate::harness::up::Up;
+use crate::harness::up::{Up, verb_for};
 use crate::harness::{json_line, temp_dir, wait_for};
 use axum::http::StatusCode;
 use std::path::Path;
@@ -28,11 +28,11 @@ fn save_with_code(up: &Up, work: &Path, name: &str, code: i32) -> String {
         .into()
 }
 
-/// Runs an `up` that must end by itself.
+/// Runs an `up` or a `setup` that must end by itself.
 fn refused_up(work: &Path, args: &[&str]) -> Output {
     let mut command = bare(work);
     let piped = std::process::Stdio::piped;
-    let mut up = command.args(["up", "--dir"]).args(args).stdout(piped()).stderr(piped()).spawn().unwrap();
+    let mut up = command.args([verb_for(args), "--dir"]).args(args).stdout(piped()).stderr(piped()).spawn().unwrap();
     for _ in 0..900 {
         if up.try_wait().unwrap().is_none() {
             std::thread::sleep(std::time::Duration::from_millis(100));

@@ -69,7 +69,7 @@ fn lose_the_machine(work: &Path, [a, b]: [&str; 2], only_reads: impl Fn(&dyn Fn(
         failed(run(&[a], &["ls", "latest"]), 13, advice);
         failed(run(&[a], &["-r", "other", "snapshots"]), 10, "they have: main");
         failed(run(&[a, b], &["backup", "source"]), 1, "read-only commands");
-        failed(run(&[], &["up", "--dir", "second", "--recover", a]), 13, advice);
+        failed(run(&[], &["setup", "--dir", "second", "--recover", a]), 13, advice);
         failed(run(&[], &["up", "--dir", "second", a, b]), 1, "--recover");
         assert!(!work.join("second").exists() && !work.join("nas").exists());
     });

@@ -145,12 +145,6 @@ fn a_recovery_changes_nothing_before_it_is_approved_and_a_second_machine_gets_a_
         12,
         "nothing was changed",
     );
-    let up = ["up", "--recover", &a, &b, "--systemd-unit=-"];
-    failed(
-        second.command().args(up).env("FARSHORE_PASSWORD", "wrong").output().unwrap(),
-        12,
-        "nothing was changed",
-    );
     failed(second.run(&["setup", "--recover", &a, "\r"]), 1, "Windows line endings");
     assert!(second.ok(&[&recover[..], &["--dry-run"]].concat()).contains("was last active"));
     let mut setup = Terminal::start(&second, &recover.join(" "));

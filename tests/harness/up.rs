@@ -17,21 +17,38 @@ pub struct Up {
     runner: Runner,
     pub dir: PathBuf,
     process: Child,
+    said_by_setup: String,
+}
+
+pub fn verb_for(args: &[&str]) -> &'static str {
+    if args.contains(&"--recover") || args.contains(&"--remove") { "setup" } else { "up" }
 }
 
 runs_commands!(Up);
 
 impl Up {
-    /// Runs `up --dir NAME ARGS` in `work`, and waits until the cluster is ready.
+    /// Runs `up --dir NAME ARGS` in `work`, and waits until the cluster is ready. Arguments that only `setup`
+    /// takes go to that first, and its output starts the log.
     pub fn start(work: &Path, name: &str, args: &[&str]) -> Self {
         Up::start_where(work, name, args, &[])
     }
 
     /// Like [`Up::start`], with environment variables that the nodes inherit.
     pub fn start_where(work: &Path, name: &str, args: &[&str], vars: &[(&str, &str)]) -> Self {
-        let mut command = bare(work);
-        command.envs(vars.iter().copied()).args(["up", "--dir", name]).args(args);
-        Up::of_command(work, name, command)
+        let command = |verb, args: &[&str]| {
+            let mut command = bare(work);
+            command.envs(vars.iter().copied()).args([verb, "--dir", name]).args(args);
+            command
+        };
+        if verb_for(args) == "up" {
+            return Up::of_command(work, name, command("up", args));
+        }
+        admit();
+        let output = command("setup", args).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let mut up = Up::of_command(work, name, command("up", &[]));
+        up.said_by_setup = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into();
+        up
     }
 
     /// Like [`Up::start`], for any command that runs `up --dir NAME`.
@@ -48,7 +65,8 @@ impl Up {
             command.env("FARSHORE_PROFILE", &profile);
             command
         });
-        let mut up = Up { runner, dir, process: command.process_group(0).spawn().unwrap() };
+        let process = command.process_group(0).spawn().unwrap();
+        let mut up = Up { runner, dir, process, said_by_setup: String::new() };
         let deadline = deadline();
         while !up.dir.join("cluster.json").exists() {
             assert!(up.process.try_wait().unwrap().is_none() && Instant::now() < deadline, "{}", up.log());
@@ -59,7 +77,7 @@ impl Up {
 
     /// What `up` has printed.
     pub fn log(&self) -> String {
-        fs::read_to_string(self.dir.with_extension("log")).unwrap()
+        self.said_by_setup.clone() + &fs::read_to_string(self.dir.with_extension("log")).unwrap()
     }
 
     /// Creates the repository with the cheapest passphrase hash.

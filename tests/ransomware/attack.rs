@@ -54,7 +54,7 @@ fn attack_and_recover(site: &Site) {
     );
     failed(site.offline(&["--as-of=2999-01-01", "snapshots"]).output().unwrap(), 1, "in the future");
 
-    let (up, again) = follow_runbook(site);
+    let (up, mut again) = follow_runbook(site);
     let restored = site.work().join("back").join(site.source().strip_prefix("/").unwrap());
     assert_eq!(tree_differences(&site.source(), &restored), "");
     wait_for_status(&up, "protected until");
@@ -68,13 +68,16 @@ fn attack_and_recover(site: &Site) {
     if !site.mocks.is_empty() {
         let stores = [0, 1].map(|at| format!("p{at}/eu={}", site.locked(at)));
         let second = bare(site.work())
-            .args(["up", "--dir=lost", "--recover", "--as-of", &saved_at])
+            .args(["setup", "--dir=lost", "--recover", "--as-of", &saved_at])
             .args(stores)
             .output();
         failed(second.unwrap(), 1, "rolled back before");
     }
-    assert_eq!(snapshot_ids(&mut Up::of_command(site.work(), "new", again).command()), recovered);
+    passed(again.output().unwrap());
+    assert_eq!(snapshot_ids(&mut Up::start(site.work(), DEFAULT_DIR, &[]).command()), recovered);
 }
+
+const DEFAULT_DIR: &str = ".local/share/farshore/cluster";
 
 /// Overwrites every key, and deletes every older version that the server lets go.
 fn destroy(site: &Site, at: usize) {
@@ -123,7 +126,6 @@ fn follow_runbook(site: &Site) -> (Up, Command) {
         shell.args([
             "-ec",
             &typed
-                .replace("farshore up", "exec farshore up")
                 .replace("farshore ", concat!(env!("CARGO_BIN_EXE_farshore"), " ")),
         ]);
         shell.envs([("A", site.locked(0)), ("B", site.locked(1)), ("WHEN", when.into())]);
@@ -140,8 +142,8 @@ fn follow_runbook(site: &Site) -> (Up, Command) {
     assert_eq!(first.trim(), "2 snapshots removed, 0 left");
     assert!(events.contains("stored files overwritten") && events.contains("another cluster"));
     passed(shell(restore, when).output().unwrap());
-    let up = Up::of_command(site.work(), "new", shell(recover, when));
-    eprintln!("{}", up.log());
+    eprintln!("{}", passed(shell(recover, when).output().unwrap()));
+    let up = Up::start(site.work(), DEFAULT_DIR, &[]);
     passed(shell(back_up, when).output().unwrap());
     (up, shell(recover, when))
 }

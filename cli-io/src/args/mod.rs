@@ -350,13 +350,11 @@ pub enum Command {
     Demo(DemoArgs),
     /// Keep a cluster running on this machine, for other machines to use
     ///
-    /// Creates the cluster, or resumes the one in DIR, and runs until it is stopped. Stores that
-    /// are given again are updated, and new ones are added. Source DIR/env to use the cluster.
+    /// Creates the cluster, or resumes the one in DIR, and runs until it is stopped. Source DIR/env to
+    /// use the cluster. To remove a store or to recover, use `setup --dir DIR`.
     #[command(after_help = "Examples:
   farshore up --dir ./shore aws/eu=s3://bucket/x gcp/eu=gs://bucket/x home/nas=/mnt/nas/x
-  farshore up --dir ./shore
-  farshore up --dir ./shore --remove home/nas home/usb=/mnt/usb/x
-  farshore up --dir ./new --recover aws/eu=s3://bucket/x gcp/eu=gs://bucket/x")]
+  farshore up --dir ./shore")]
     Up(UpArgs),
     /// Run a local cluster for trials until Ctrl-C
     ///

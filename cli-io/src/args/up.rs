@@ -11,8 +11,14 @@ use std::path::PathBuf;
 
 #[derive(Args, Debug)]
 pub struct UpArgs {
+    /// Directory of the cluster's keys and catalogue [default: as for `setup`]
+    #[arg(long, value_name = "DIR")]
+    pub dir: Option<PathBuf>,
+    /// A store, as for `setup`
+    #[arg(value_name = "STORE")]
+    pub stores: Vec<String>,
     #[command(flatten)]
-    pub cluster: SetupArgs,
+    pub running: RunningArgs,
     /// Set up the cluster, write a systemd unit that runs it, and exit
     ///
     /// Give `-` to print the unit.
@@ -21,12 +27,9 @@ pub struct UpArgs {
     /// Stop when no client is left. Commands pass this when they start the cluster.
     #[arg(long, hide = true, conflicts_with = "systemd_unit")]
     pub on_demand: bool,
-    /// Do not ask whether to go on with the recovery
-    #[arg(long, requires = "recover")]
-    pub yes: bool,
 }
 
-#[derive(Args, Debug, Clone)]
+#[derive(Args, Debug, Clone, Default)]
 pub struct SetupArgs {
     /// Directory of the cluster's keys and catalogue; an existing cluster in it is resumed
     ///
@@ -46,7 +49,7 @@ pub struct SetupArgs {
     /// such as egress_price, and credentials, which names a file of the provider's environment variables.
     /// Without that file, the variables that are set now are saved in DIR.
     ///
-    /// `setup` also takes machines, as PROVIDER/REGION=node://[USER@]HOST[:SSH-PORT]/DIRECTORY. Their
+    /// A machine is given as PROVIDER/REGION=node://[USER@]HOST[:SSH-PORT]/DIRECTORY. Its
     /// options are advertise, port, capacity, role, http, jump, and store with the options of a bucket.
     #[arg(value_name = "STORE")]
     pub labelled_stores: Vec<String>,
@@ -68,13 +71,19 @@ pub struct SetupArgs {
     ///
     /// If DIR holds a cluster, its saved stores and settings are used too. That cluster is resumed
     /// instead if it starts and the stores have nothing newer. With --as-of, the stores are first rolled
-    /// back to that time. With machines, it regains the control of their running cluster. `setup` checks
+    /// back to that time. With machines, it regains the control of their running cluster. It checks
     /// the passphrase first, and brings back the lost machine's settings and jobs.
     #[arg(long, conflicts_with = "remove")]
     pub recover: bool,
     /// Recover even if some data or a later catalogue may be in stores that are not given
     #[arg(long, requires = "recover")]
     pub accept_less: bool,
+    #[command(flatten)]
+    pub running: RunningArgs,
+}
+
+#[derive(Args, Debug, Clone, Default)]
+pub struct RunningArgs {
     /// Send notifications to mailto:ADDRESS or to a webhook, as [FORMAT=]URL; repeatable, and saved
     ///
     /// The formats are json, slack, ntfy and healthchecks. `--notify none` ends notifications. Given

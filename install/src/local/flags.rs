@@ -8,7 +8,7 @@ use farshore_sdk::up::state::State;
 
 /// Applies `--advertise`, `--notify` and `--set`.
 pub(crate) fn configure(state: &mut State, args: &SetupArgs) -> Result<(), Exit> {
-    if let Some(host) = &args.advertise {
+    if let Some(host) = &args.running.advertise {
         let is_host = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
         let is_v6 = host.starts_with('[') && host.ends_with(']');
         if host.is_empty() || !(is_v6 || host.chars().all(is_host)) {
@@ -19,10 +19,10 @@ pub(crate) fn configure(state: &mut State, args: &SetupArgs) -> Result<(), Exit>
         state.advertise = (host != "127.0.0.1").then(|| host.clone());
     }
     state.machine = args.folder.clone().or(state.machine.take());
-    if !args.notify.is_empty() {
-        state.notify = Target::to_saved(&Target::from_arguments(&args.notify)?);
+    if !args.running.notify.is_empty() {
+        state.notify = Target::to_saved(&Target::from_arguments(&args.running.notify)?);
     }
-    state.apply_settings(&args.settings)
+    state.apply_settings(&args.running.settings)
 }
 
 /// Takes the limits that this command was given.

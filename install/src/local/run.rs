@@ -1,7 +1,7 @@
 //! The flow of `up` and `setup`: plans the cluster, writes its files, and runs it.
 
 use super::flags;
-use crate::args::{Global, SetupArgs};
+use crate::args::{Global, RunningArgs, SetupArgs};
 use crate::cost;
 use crate::exit::{self, Exit};
 use crate::input::offline::as_of_ms;
@@ -45,11 +45,6 @@ const RESUME_WAIT: Duration = Duration::from_secs(60);
 /// Shorter than any recovery.
 const DIRECTORY_POLL: Duration = Duration::from_secs(1);
 
-/// `setup` brings these back by itself.
-const AFTER_RECOVERY_BY_UP: &str = "These need the passphrase. Give again those that you had:
-  notifications       --notify
-  scheduled backups   farshore schedule recover";
-
 /// For how long a cluster runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
@@ -59,18 +54,18 @@ pub enum Mode {
     OnDemand,
     /// Until the stores that are leaving are empty.
     Setup,
-    /// Only to see whether it needs a recovery. `is_silent` keeps standard output free for a unit.
+    /// Not at all: only its files are written. `is_silent` keeps standard output free for a unit.
     Prepare { is_silent: bool },
 }
 
 /// Sees the plan of a recovery before anything is changed, and may refuse it.
 pub type Approve<'a> = &'a dyn Fn(recovery::Plan) -> LocalBoxFuture<'a, Result<State, Exit>>;
 
-/// Returns the cluster's absolute directory, once it has stopped.
+/// Returns the cluster's absolute directory, once it has stopped. A recovery needs `approve`.
 pub fn run<'a>(
     args: &'a SetupArgs,
     mode: Mode,
-    approve: Approve<'a>,
+    approve: Option<Approve<'a>>,
     global: &'a Global,
 ) -> LocalBoxFuture<'a, Result<PathBuf, Exit>> {
     Box::pin(async move {
@@ -98,7 +93,7 @@ pub fn run<'a>(
             plan::check_unused(&args.dir, args.labelled_stores.is_empty())?;
         }
         let recovers = args.recover && !may_resume(args, saved.as_ref(), global)?;
-        let (state, has_new_stores) = if recovers {
+        let (state, has_new_stores) = if recovers && let Some(approve) = approve {
             (approve(plan_recovery(args, saved, global).await?).await?, true)
         } else {
             plan(args, saved).await?
@@ -107,12 +102,9 @@ pub fn run<'a>(
             Some(claimed) => claimed,
             None => claim_new(&args.dir).await?,
         };
-        if recovers && is_new && !matches!(mode, Mode::Setup | Mode::Prepare { is_silent: true }) {
-            print_info(global, &format!("{AFTER_RECOVERY_BY_UP}\n"));
-        }
         let mut ended = start(&dir, state, has_new_stores, args, mode, global).await?;
         if let Ended::NeedsRecovery(why) = &ended
-            && args.recover
+            && let Some(approve) = approve
             && !recovers
             // A second rollback would hide the backups since the first.
             && global.as_of.is_none()
@@ -125,8 +117,7 @@ pub fn run<'a>(
             Ended::NeedsRecovery(why) => Err(Exit::failure(format!(
                 "{why}. If this directory is an old copy, use the newer one with --dir. If another machine uses \
                  the stores now, `farshore invite` there lets this one back up too. Otherwise continue from the \
-                 backups in the stores, which locks any other machine out, with: farshore {} --dir {} --recover",
-                if matches!(mode, Mode::OnDemand | Mode::Setup) { "setup" } else { "up" },
+                 backups in the stores, which locks any other machine out, with: farshore setup --dir {} --recover",
                 shell_quoted(&dir)
             ))),
             _ => Ok(dir),
@@ -148,7 +139,8 @@ fn check_owner(dir: &Path) -> Result<(), Exit> {
 
 /// Passes `--notify` to an `up` that is running, if that is the only change. Returns whether it did.
 async fn change_notifications(args: &SetupArgs) -> Result<bool, Exit> {
-    let SetupArgs { labelled_stores, remove, recover, advertise, settings, notify, .. } = args;
+    let SetupArgs { labelled_stores, remove, recover, running, .. } = args;
+    let RunningArgs { advertise, settings, notify } = running;
     let changes_stores = !labelled_stores.is_empty() || !remove.is_empty() || *recover;
     if notify.is_empty() || changes_stores || advertise.is_some() || !settings.is_empty() {
         return Ok(false);
@@ -271,8 +263,8 @@ async fn supervise(
             supervisor::wait_until_ready(dir, state, &supervisor, on_demand::is_enabled(dir)).await?;
         first_status.get_or_init(|| status);
         publish()?;
-        if is_trial && !matches!(mode, Mode::Prepare { .. }) {
-            report_resumed(state, &supervisor, mode, global)?;
+        if is_trial {
+            report_resumed(state, &supervisor, global)?;
         }
         Ok(client)
     };
@@ -308,13 +300,13 @@ async fn supervise(
 
 /// A recovery was asked for, and the saved cluster has started instead. Without most stores, `setup` must not
 /// report success.
-fn report_resumed(state: &State, supervisor: &Supervisor, mode: Mode, global: &Global) -> Result<(), Exit> {
+fn report_resumed(state: &State, supervisor: &Supervisor, global: &Global) -> Result<(), Exit> {
     let absent = Vec::from_iter(supervisor::absent_stores(supervisor).into_keys());
     let text =
         format!("no recovery is needed, but {} cannot be used; see `farshore status`", absent.join(" and "));
     if absent.is_empty() {
         print_info(global, "This machine's setup still works, so no recovery is needed.");
-    } else if mode == Mode::Setup && absent.len() * 2 > state.stores.len() {
+    } else if absent.len() * 2 > state.stores.len() {
         return Err(Exit::code(exit::UNAVAILABLE, text));
     } else {
         warn(global, &text);
@@ -482,19 +474,15 @@ async fn serve(
     mode: Mode,
     global: &Global,
 ) -> Result<(), Exit> {
-    match mode {
-        Mode::Prepare { .. } => return Ok(()),
-        Mode::Serve => {
-            let _ = std::fs::remove_file(dir.join(on_demand::MAINTAINED_FILE));
-            let absent = supervisor::absent_stores(supervisor);
-            for store in state.stores.iter().map(|member| &member.store) {
-                if let Some(why) = absent.get(&store.address()) {
-                    eprintln!("cannot use the store {}: {}", store.address(), store.absence().unwrap_or(why));
-                }
+    if mode == Mode::Serve {
+        let _ = std::fs::remove_file(dir.join(on_demand::MAINTAINED_FILE));
+        let absent = supervisor::absent_stores(supervisor);
+        for store in state.stores.iter().map(|member| &member.store) {
+            if let Some(why) = absent.get(&store.address()) {
+                eprintln!("cannot use the store {}: {}", store.address(), store.absence().unwrap_or(why));
             }
-            print_info(global, &next_steps(dir, client.status().await.is_ok_and(|status| status.packs == 0)));
         }
-        Mode::OnDemand | Mode::Setup => {}
+        print_info(global, &next_steps(dir, client.status().await.is_ok_and(|status| status.packs == 0)));
     }
     // `setup` writes the notes itself, at its end.
     if mode == Mode::Serve || (mode == Mode::OnDemand && dir.join(sheet::FILE).exists()) {

@@ -78,7 +78,7 @@ pub(super) async fn run(
     if !plan.additions.is_empty() {
         wait_for_voters(&client, global).await?;
     }
-    test_notifications(roster, &plan, survey, !args.notify.is_empty()).await?;
+    test_notifications(roster, &plan, survey, !args.running.notify.is_empty()).await?;
     if !plan.removals.is_empty() || plan.members.iter().any(Member::has_moved) {
         let is_stranding = clients::redirect(dir, roster, &client, &plan.removals, global).await?;
         if is_stranding && !plan.removals.is_empty() {
@@ -87,7 +87,7 @@ pub(super) async fn run(
     }
     remove_nodes(&plan, &client, survey, args.accept_loss).await?;
     publish(dir, roster, &client, survey).await?;
-    let changes_all = survey.is_upgrade || !args.notify.is_empty() || !args.settings.is_empty();
+    let changes_all = survey.is_upgrade || !args.running.notify.is_empty() || !args.running.settings.is_empty();
     let mut missed = if changes_all { missed_nodes(&plan, roster, global) } else { Vec::new() };
     if survey.is_upgrade {
         missed.extend(clients::upgrade_all(roster, client.topology().await?.cluster, global).await);

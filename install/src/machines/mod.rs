@@ -76,7 +76,7 @@ pub fn setup<'a>(
     Box::pin(async move {
         let dir = &args.dir;
         let given = parse(&args.labelled_stores)?;
-        if args.advertise.is_some() || args.accept_less || global.as_of.is_some() || global.history.is_some()
+        if args.running.advertise.is_some() || args.accept_less || global.as_of.is_some() || global.history.is_some()
         {
             return Err(Exit::failure(
                 "--advertise, --accept-less, --as-of and --history are for stores; a machine takes ?advertise=HOST",
@@ -180,11 +180,11 @@ fn check_settings(args: &SetupArgs) -> Result<(), Exit> {
 /// Takes over `--notify` and `--set`.
 fn configure(roster: &mut Roster, args: &SetupArgs) -> Result<(), Exit> {
     let before = (roster.notify.clone(), roster.settings.clone());
-    if !args.notify.is_empty() {
-        let targets = Target::from_arguments(&args.notify)?;
+    if !args.running.notify.is_empty() {
+        let targets = Target::from_arguments(&args.running.notify)?;
         roster.notify = Some(Target::to_saved(&targets));
     }
-    for text in &args.settings {
+    for text in &args.running.settings {
         let setting = text
             .split_once('=')
             .ok_or_else(|| Exit::failure(format!("--set {text}: write TABLE.KEY=VALUE")))?;

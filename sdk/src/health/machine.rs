@@ -86,7 +86,7 @@ impl Machine {
 
     /// The command that changes the stores by these arguments.
     pub(crate) fn change_command(&self, arguments: &str) -> String {
-        let (before, verb) = if self.is_on_demand { ("", "setup") } else { (" after stopping `up`", "up") };
-        format!("{before}: farshore {verb} {arguments}{}", self.dir_flag)
+        let before = if self.is_on_demand { "" } else { " after stopping `up`" };
+        format!("{before}: farshore setup {arguments}{}", self.dir_flag)
     }
 }

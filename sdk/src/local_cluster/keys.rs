@@ -22,7 +22,7 @@ pub(crate) fn advice(dir: &Path, label: &Region, store: &Store) -> Option<String
     if store.is_directory() {
         return None;
     }
-    let (restart, verb) = if on_demand::is_enabled(dir) { ("", "setup") } else { (", stop `up`", "up") };
+    let restart = if on_demand::is_enabled(dir) { "" } else { ", stop `up`" };
     let (step, argument) = match (&store.credentials, store.url()) {
         (Some(file), _) => (format!("put the new key into {}", file.display()), String::new()),
         (None, Some(url)) => (
@@ -32,7 +32,7 @@ pub(crate) fn advice(dir: &Path, label: &Region, store: &Store) -> Option<String
         (None, None) if store.sftp().is_some() => ("give ssh the new key".into(), String::new()),
         (None, None) => ("enter the new key with `rclone config`".into(), String::new()),
     };
-    Some(format!("{step}{restart}, and run `farshore {verb}{argument}{}`", dir_flag(dir)))
+    Some(format!("{step}{restart}, and run `farshore setup{argument}{}`", dir_flag(dir)))
 }
 
 /// A finding for each store whose key states an end that is near.

@@ -125,8 +125,6 @@ async fn refuse_used(
     let advice = if is_new {
         "To back up this machine beside it, add --machine NAME with a name of its own. If that cluster is \
          lost, take its stores over with --recover"
-    } else if !crate::on_demand::is_enabled(dir) {
-        "If it was a store of this cluster, run `farshore up` to take it back with --recover and without --remove"
     } else {
         "If it was a store of this cluster, take it back with --recover and without --remove"
     };

@@ -220,8 +220,8 @@ async fn set_up_stores(
         ));
     }
     let mut settings = Settings::load(&args.dir)?;
-    let dir =
-        run::run(args, Mode::Setup, &|plan| Box::pin(approval.ask(plan, flags, global)), global).await?;
+    let approve: run::Approve = &|plan| Box::pin(approval.ask(plan, flags, global));
+    let dir = run::run(args, Mode::Setup, args.recover.then_some(approve), global).await?;
     let pending = State::load(&dir)?.and_then(|state| state.pending_setup);
     if let Some(recovered) = pending
         && !on_demand::is_enabled(&dir)
