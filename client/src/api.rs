@@ -14,7 +14,6 @@ use farshore_core::catalogue::{
 use farshore_core::id::{
     ChunkId, ClusterId, NodeId, Ordinal, PackId, PackNo, RepoId, SessionId, SnapshotId, StripeId,
 };
-use farshore_core::level::LEVEL_FIRST;
 use farshore_core::limits::CONFIRMATION_WAIT_MS;
 use farshore_core::policy::Policy;
 use farshore_core::topology::{Name, NodeRecord};
@@ -580,11 +579,6 @@ pub trait CatalogueApi: Send + Sync {
             ..Default::default()
         })
     }
-    /// The cluster's feature level, as of the last call of `topology`. Below level 8 it may be too
-    /// low.
-    fn feature_level(&self) -> u32 {
-        LEVEL_FIRST
-    }
     /// Makes calls wait for the network for as long as the result lives. `None` if they use no network.
     fn outlast_outages(&self) -> Option<OutageGuard> {
         None
@@ -603,8 +597,6 @@ pub enum StoreListing {
     Listed(BTreeMap<PackNo, u32>),
     /// The node or its store did not answer, for this reason.
     Failed(String),
-    /// The node runs a release without listings, or is resyncing its catalogue.
-    Unsupported,
 }
 
 /// Awaits a second node's answer, for cases where a single, possibly compromised node is not

@@ -18,7 +18,6 @@ use crate::snapshot_source::SnapshotSource;
 use farshore_core::catalogue::Revision;
 use farshore_core::host::random;
 use farshore_core::id::{PackNo, SnapshotId};
-use farshore_core::level::LEVEL_REWRITE;
 use farshore_core::units::rfc3339;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -80,11 +79,8 @@ impl Repository {
         if self.dates().await?.may_revise {
             return Ok(());
         }
-        Err(Error::Refused(if self.catalogue().feature_level() < LEVEL_REWRITE {
-            format!("this needs feature level {LEVEL_REWRITE}; update all nodes first")
-        } else {
-            format!("only an administrator of repository {} may rewrite its snapshots", self.name())
-        }))
+        let name = self.name();
+        Err(Error::Refused(format!("only an administrator of repository {name} may rewrite its snapshots")))
     }
 }
 

@@ -66,7 +66,7 @@ impl Repository {
             snapshot: record.id,
             expected: record.sealed_hash(),
             sealed: info.seal_over(&record.sealed, &keys, &record.id, self.host().entropy.as_ref())?,
-            tags: label_tags(&keys, &info, &scope, self.catalogue().feature_level()),
+            tags: label_tags(&keys, &info, &scope),
         };
         self.catalogue().change_repository(self.id(), change).await?;
         Ok(true)
@@ -81,7 +81,7 @@ impl Repository {
             if record.label.partial || info.is_unconfirmed() || scope.command.is_some() {
                 continue;
             }
-            let tags = label_tags(&keys, &info, &scope, self.catalogue().feature_level());
+            let tags = label_tags(&keys, &info, &scope);
             if scope.stream(&info.paths).is_none() || tags == record.label.tags {
                 continue;
             }

@@ -55,10 +55,10 @@ impl Progress for Notices {
 pub struct MemoryCluster {
     nodes: Vec<NodeRecord>,
     state: Mutex<State>,
-    /// The given dates of snapshots. Without them, the cluster is at the first feature level.
-    dates: Mutex<Option<BTreeMap<SnapshotId, u64>>>,
+    /// The given dates of snapshots.
+    dates: Mutex<BTreeMap<SnapshotId, u64>>,
     /// Commits of snapshots wait while a test holds this.
-    pub(crate) commit_gate: std::panic::AssertUnwindSafe<tokio::sync::Mutex<()>>,
+    pub(crate) commit_gate: tokio::sync::Mutex<()>,
 }
 
 /// The cluster's state, which tests may inspect and corrupt.
@@ -118,13 +118,8 @@ impl MemoryCluster {
         })
     }
 
-    /// Raises it to today's feature level, at which snapshots can be dated and rewritten.
-    pub fn upgrade(&self) {
-        self.dates.lock().unwrap().get_or_insert_default();
-    }
-
-    /// The given dates of snapshots, once it is upgraded.
-    pub fn given_dates(&self) -> Option<BTreeMap<SnapshotId, u64>> {
+    /// The given dates of snapshots.
+    pub fn given_dates(&self) -> BTreeMap<SnapshotId, u64> {
         self.dates.lock().unwrap().clone()
     }
 
@@ -327,19 +322,13 @@ impl CatalogueApi for MemoryCluster {
         replaces: Option<SnapshotId>,
         revision: Revision,
     ) -> Result<SnapshotCommitted> {
-        let refusal = || Error::Invalid("this catalogue cannot date or rewrite snapshots".into());
-        self.given_dates().ok_or_else(refusal)?;
+        let refusal = || Error::Invalid("this catalogue cannot rewrite snapshots in place".into());
         let Revision::Dated { date_ms, forget } = revision else { return Err(refusal()) };
-        self.dates.lock().unwrap().get_or_insert_default().insert(snapshot.id, date_ms);
+        self.dates.lock().unwrap().insert(snapshot.id, date_ms);
         self.commit_snapshot(session, snapshot, forget.or(replaces)).await
     }
     async fn dates(&self, _: RepoId) -> Result<Dates> {
-        let given = self.given_dates();
-        Ok(Dates { may_revise: given.is_some(), given: given.unwrap_or_default() })
-    }
-    fn feature_level(&self) -> u32 {
-        use farshore_core::level::{FEATURE_LEVEL, LEVEL_FIRST};
-        if self.dates.lock().unwrap().is_some() { FEATURE_LEVEL } else { LEVEL_FIRST }
+        Ok(Dates { may_revise: true, given: self.given_dates() })
     }
     async fn list_snapshots(
         &self,

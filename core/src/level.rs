@@ -5,6 +5,9 @@
 //! a row, a changed meaning) requires a level and is not used below it. The level never decreases,
 //! because data written at it must stay readable.
 //!
+//! A cluster serves no change below [`LEVEL_FLOOR`]; its leader raises it first. So only the state machine
+//! knows the levels below that, because a recovery replays old exports through it.
+//!
 //! To add a feature, define the next level here and raise `FEATURE_LEVEL`. Then require the level
 //! in `Command::level`, in the table of rows, or where the meaning changes.
 
@@ -40,14 +43,15 @@ pub const LEVEL_LINEAGE: u32 = 13;
 pub const LEVEL_CONFIRMED_RUNS: u32 = 14;
 /// The catalogue holds the list of machines, operators and trusted CAs, and the findings of the machines' jobs.
 pub const LEVEL_MEMBERS: u32 = 15;
+/// The lowest level at which a cluster works, and the oldest release that can run beside this one.
+pub const LEVEL_FLOOR: u32 = LEVEL_MEMBERS;
 /// The highest level that this binary supports.
 pub const FEATURE_LEVEL: u32 = LEVEL_MEMBERS;
 
-const _: () = assert!(LEVEL_FIRST < LEVEL_AUDIT && LEVEL_AUDIT < LEVEL_RECODE);
-const _: () = assert!(LEVEL_RECODE < LEVEL_MIGRATE && LEVEL_MIGRATE < LEVEL_KEYS);
-const _: () = assert!(LEVEL_KEYS < LEVEL_ACCESS && LEVEL_ACCESS < LEVEL_ADMIN_LOCKS);
-const _: () = assert!(LEVEL_ADMIN_LOCKS < LEVEL_PROVIDERS && LEVEL_PROVIDERS < LEVEL_LIVE_PARTS);
-const _: () = assert!(LEVEL_LIVE_PARTS < LEVEL_OPERATIONS && LEVEL_OPERATIONS < LEVEL_REWRITE);
-const _: () = assert!(LEVEL_REWRITE < LEVEL_DUPLICATES && LEVEL_DUPLICATES < LEVEL_LINEAGE);
-const _: () = assert!(LEVEL_LINEAGE < LEVEL_CONFIRMED_RUNS && LEVEL_CONFIRMED_RUNS < LEVEL_MEMBERS);
-const _: () = assert!(LEVEL_MEMBERS <= FEATURE_LEVEL);
+/// The level of a cluster that has not reached [`LEVEL_FLOOR`].
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the cluster is at feature level {0}, and this program needs {LEVEL_FLOOR}; upgrade all its nodes, as \
+     docs/install.md says"
+)]
+pub struct BelowFloor(pub u32);

@@ -5,7 +5,7 @@ pub mod compile;
 mod defaults;
 mod domains;
 
-pub use compile::{PolicyError, can_place, compile, compile_at, explain};
+pub use compile::{PolicyError, can_place, compile, explain};
 pub use defaults::{DEFAULTS, adapted_default, member_regions, widest_default};
 pub use domains::Excess;
 

@@ -316,7 +316,7 @@ region = "aws/eu-west-1"
 listen = "a1.example:7400"
 data_dir = "/var/lib/farshore"
 capacity = "1.5T"
-feature_level_max = 2
+feature_level_max = 15
 [store]
 url = "s3://backups/farshore/a1"
 endpoint = "https://minio.example:9000"

@@ -55,7 +55,7 @@ pub struct MachineBackup {
 }
 
 impl MachineBackup {
-    /// Sorted by machine. `backups` is empty if the cluster is of an earlier release.
+    /// Sorted by machine.
     pub(crate) fn list(known: &[KnownJob], backups: &[LastBackup], now_ms: u64) -> Vec<Self> {
         let sizes =
             BTreeMap::from_iter(backups.iter().map(|backup| ((&*backup.repo, &*backup.job), backup.bytes)));

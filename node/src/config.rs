@@ -9,7 +9,7 @@ use farshore_bucket::address::{Address, split_options};
 use farshore_bucket::lock_period::LockPeriod;
 use farshore_bucket::remote::{Remote, ShardOptions, storage_class};
 use farshore_core::id::{ClusterId, NodeId};
-use farshore_core::level::{FEATURE_LEVEL, LEVEL_FIRST};
+use farshore_core::level::{FEATURE_LEVEL, LEVEL_FLOOR};
 use farshore_core::limits::{
     KV_CACHE_BYTES_MIN, NODES_MAX, SESSION_LEASE_MS, SESSION_RENEW_MS, SPARSE_PERCENT_DEFAULT,
 };
@@ -440,10 +440,10 @@ impl RawConfig {
 
 fn feature_level(raw: Option<u32>) -> Result<u32, ConfigError> {
     let level = raw.unwrap_or(FEATURE_LEVEL);
-    if (LEVEL_FIRST..=FEATURE_LEVEL).contains(&level) {
+    if (LEVEL_FLOOR..=FEATURE_LEVEL).contains(&level) {
         return Ok(level);
     }
-    Err(value("feature_level_max", format!("this release supports levels {LEVEL_FIRST} to {FEATURE_LEVEL}")))
+    Err(value("feature_level_max", format!("this release supports levels {LEVEL_FLOOR} to {FEATURE_LEVEL}")))
 }
 
 impl RawTiming {

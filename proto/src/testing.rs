@@ -155,7 +155,6 @@ impl Shards for Store {
         Ok(Response::new(stream::iter(pieces).boxed()))
     }
 
-    /// Behaves like an older release.
     async fn build(&self, _: Request<BuildRequest>) -> Result<Response<Self::BuildStream>, Status> {
         Err(Status::unimplemented("what is that?"))
     }

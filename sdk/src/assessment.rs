@@ -193,7 +193,7 @@ async fn list_jobs(client: &Client, repository: Option<&str>) -> Result<(Fleet, 
             let own = operator.jobs(Some(client.find_repository(name).await?.id())).await?;
             Ok((Fleet::of_jobs(own), Vec::new()))
         }
-        (fleet, _) => Ok((fleet?, operator.last_backups().await?.unwrap_or_default())),
+        (fleet, _) => Ok((fleet?, operator.last_backups().await?)),
     }
 }
 

@@ -132,10 +132,10 @@ impl EmbeddedOptions {
             Err(error) => return ready.send(Err(error)).ok().and(None),
         };
         let mut ready = Some(ready);
-        let levelled = async {
-            let (client, status) = supervisor::wait_until_ready(&dir, &state, &supervisor, true).await?;
+        let started = async {
+            supervisor::wait_until_ready(&dir, &state, &supervisor, true).await?;
             note::write_missing(&dir, &state).await;
-            if status.packs == 0 { supervisor::await_level(&client).await } else { Ok(()) }
+            Ok(())
         };
         let serve = async |()| {
             ready.take().map(|ready| ready.send(Ok((dir.clone(), supervisor.clone()))));
@@ -145,7 +145,7 @@ impl EmbeddedOptions {
         lifecycle.on_sleep = release_free_memory;
         lifecycle.give_up =
             Box::pin(supervisor::stalled(&supervisor).map(|why| Err(Error::unavailable(why))));
-        let error = match Box::pin(lifecycle.run(levelled, serve, stopped.map(|_| Ok(())))).await {
+        let error = match Box::pin(lifecycle.run(started, serve, stopped.map(|_| Ok(())))).await {
             Ok(Ended::Stopped) => return Some(lock),
             Ok(Ended::NeedsRecovery(why)) => Error::failure(format!(
                 "{why}; continue with: farshore setup --recover --dir {}",

@@ -10,9 +10,7 @@ use crate::output::text::describe_overhead;
 use crate::output::text::describe_policy;
 use farshore_client::api::GarbageReport;
 use farshore_client::{Client, Error};
-use farshore_core::catalogue::Refusal;
 use farshore_core::id::RepoId;
-use farshore_core::level::LEVEL_OPERATIONS;
 use farshore_core::policy::{self, Policy};
 use farshore_core::units::{Bytes, parse_duration};
 use farshore_sdk::files::shell_word;
@@ -65,10 +63,6 @@ pub async fn run(args: PolicyArgs, global: &Global) -> Result<u8, Exit> {
 
 /// Sets the default policy, and lets it follow the topology from now on.
 async fn use_default(client: &Client, repo: RepoId) -> Result<Policy, Exit> {
-    let level = client.status().await?.feature_level;
-    if level < LEVEL_OPERATIONS {
-        return Err(Exit::failure(Refusal::LevelNeeded(LEVEL_OPERATIONS, level)));
-    }
     let policy = policy::widest_default(&client.topology().await?.nodes);
     client.set_policy(repo, policy).await?;
     client.operator()?.use_default_policy(repo).await?;

@@ -18,4 +18,3 @@ mod providers;
 mod recode;
 mod sessions;
 pub mod up;
-mod upgrade;

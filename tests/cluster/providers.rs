@@ -1,10 +1,10 @@
 //! A cluster in which one provider has most of the regions must survive the loss of that provider.
 
 use crate::harness::cluster::Cluster;
-use crate::harness::{json_line, temp_dir};
+use crate::harness::temp_dir;
 use farshore_core::host::task::splitmix;
-use farshore_core::level::{FEATURE_LEVEL, LEVEL_PROVIDERS};
-use serde_json::{Value, json};
+use farshore_core::level::FEATURE_LEVEL;
+use serde_json::Value;
 use std::fs;
 use std::path::Path;
 
@@ -56,34 +56,3 @@ fn with_defaults_alone_a_whole_cloud_can_be_lost() {
     cluster.restores(&source);
 }
 
-#[test]
-#[ignore = "slow"]
-fn packs_from_before_the_provider_limit_stay_readable_and_are_re_encoded() {
-    let work = temp_dir();
-    let source = work.path().join("source");
-    let mut cluster = Cluster::create(&work.path().join("cluster"), &NODES);
-    let held_back = format!("feature_level_max = {}\n", LEVEL_PROVIDERS - 1);
-    cluster.edit("a2", |text| held_back.clone() + &text);
-    cluster.start_all(LEVEL_PROVIDERS - 1);
-    let created = json_line(&cluster.ok(&["init", "--survive", "One Region", "--json"]), "initialized");
-    assert_eq!(created["scheme"], "4+1");
-    back_up(&cluster, &source, 0, 0);
-    let said = cluster.ok(&["cluster", "status"]);
-    assert!(said.contains("data survives any 1 provider: NO, not the loss of aws\n"), "{said}");
-    let before = json_line(&cluster.ok(&["policy", "--survive", "1 cloud", "--json"]), "policy");
-    assert_eq!(before["scheme"], json!({"k": 4, "m": 3, "spread": 2}), "parity for the worst placement");
-
-    cluster.kill(&["a2"]);
-    cluster.edit("a2", |text| text.replace(&held_back, ""));
-    cluster.start_all(FEATURE_LEVEL);
-    cluster.restores(&source);
-    let after = json_line(&cluster.ok(&["policy", "--survive", "1 cloud", "--json"]), "policy");
-    assert_eq!(after["scheme"], json!({"k": 4, "m": 2, "spread": 2, "provider_spread": 2}));
-    cluster.wait_for("the old packs are gone", |status| {
-        cluster.ok(&["prune"]);
-        status["safety"]["survives_provider"] == true
-            && json_line(&cluster.ok(&["policy", "--json"]), "policy")["recode"] == 0
-    });
-    cluster.kill(&AWS);
-    cluster.restores(&source);
-}

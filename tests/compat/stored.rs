@@ -32,8 +32,7 @@ struct Stored {
 impl Stored {
     /// The clocks are set to a minute after the recording, so that no lock, trash entry or
     /// certificate has expired, whatever today's date is.
-    fn open(release: &Path, home: &Path) -> Self {
-        unpack(release, home);
+    fn start(home: &Path) -> Self {
         let recorded: i64 = fs::read_to_string(home.join("recorded-at")).unwrap().trim().parse().unwrap();
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() as i64;
         let library = bad_machine(home);
@@ -48,9 +47,15 @@ impl Stored {
             (Cluster::Dev(Dev::start_where(&home.join("dev"), &[], &vars)), home.join("dev"))
         };
         let profile = dir.join("profile.toml").display().to_string();
-        let endpoints = fs::read_to_string(&profile).unwrap();
         let env = [("LD_PRELOAD", library), ("BAD_CLOCK_S", shift), ("FARSHORE_PROFILE", profile)];
-        let stored = Stored { cluster, home: home.into(), env };
+        Stored { cluster, home: home.into(), env }
+    }
+
+    /// Unpacks and starts it, and waits until it is healthy.
+    fn open(release: &Path, home: &Path) -> Self {
+        unpack(release, home);
+        let stored = Stored::start(home);
+        let endpoints = fs::read_to_string(&stored.env[2].1).unwrap();
         // The recorded catalogue calls them up at their former ports.
         wait_for("the nodes are known at their new ports", || {
             let nodes: Vec<Value> =
@@ -211,6 +216,20 @@ fn what_a_release_stored_opens_whole_and_takes_new_backups() {
             scope.spawn(move || open_and_back_up(&release));
         }
     });
+}
+
+/// The absent node has never run this release, and must not hold the cluster at its feature level.
+#[test]
+#[ignore = "slow"]
+fn an_old_home_takes_a_backup_while_a_store_is_unplugged() {
+    let work = temp_dir();
+    let home = work.path();
+    unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat/56d04f30"), home);
+    fs::rename(&entries(&home.join("stores"))[0], home.join("unplugged")).unwrap();
+    let stored = Stored::start(home);
+    let saved = stored.command().args(["backup", "--tag", "new", &stored.new_tree("new")]).output().unwrap();
+    assert_eq!(saved.status.code(), Some(14), "{saved:?}");
+    stored.restores(&["first", "locked", "put-only", "new"]);
 }
 
 fn open_and_back_up(release: &Path) {

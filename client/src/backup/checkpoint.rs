@@ -8,9 +8,8 @@ use super::Context;
 use super::label::label_tags;
 use super::report::Report;
 use super::tracker::ChunkTracker;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::format::{SnapshotInfo, SnapshotStats};
-use crate::progress::Event;
 use farshore_core::catalogue::{RepoChange, SnapshotKind, SnapshotLabel, SnapshotRecord};
 use farshore_core::host::random;
 use farshore_core::id::{ChunkId, SessionId, SnapshotId};
@@ -81,7 +80,6 @@ impl<'a> Checkpoints<'a> {
         let poll_ms = pause_ms.min(POLL_MS);
         let mut checkpointed = 0;
         let mut since_ms = 0;
-        let mut warned = false;
         loop {
             tokio::time::sleep(Duration::from_millis(poll_ms)).await;
             since_ms += poll_ms;
@@ -94,12 +92,6 @@ impl<'a> Checkpoints<'a> {
                 Ok(()) => (checkpointed, since_ms) = (stored, 0),
                 Err(error) => {
                     tracing::warn!(%error, "checkpoint failed");
-                    // A live set that is too large for one record now will hardly fit at the end.
-                    // Warn before everything is uploaded.
-                    if matches!(error, Error::Invalid(_)) && !std::mem::replace(&mut warned, true) {
-                        let text = format!("this backup may fail to save a snapshot: {error}");
-                        self.ctx.progress.event(Event::Notice { text: &text });
-                    }
                     tokio::time::sleep(Duration::from_millis(pause_ms.min(BACKOFF_MS))).await;
                 }
             }
@@ -110,7 +102,7 @@ impl<'a> Checkpoints<'a> {
     pub(super) async fn make(&self, tracker: &ChunkTracker) -> Result<()> {
         let ctx = self.ctx;
         let _in_flight = self.in_flight.lock().await;
-        let live = tracker.live_so_far().encode_for(ctx.catalogue.feature_level())?;
+        let live = tracker.live_so_far().encode();
         let id = SnapshotId(random(&*ctx.host.entropy));
         let before = self.last();
         // Record the id first: the commit may succeed even if this future is dropped.
@@ -128,7 +120,7 @@ impl<'a> Checkpoints<'a> {
                 time_ms: now_ms,
                 utc_offset_min: self.options.utc_offset_min,
                 bytes: 0,
-                tags: label_tags(&ctx.keys, &info, &Default::default(), ctx.catalogue.feature_level()),
+                tags: label_tags(&ctx.keys, &info, &Default::default()),
                 partial: true,
             },
             sealed: info.seal(&ctx.keys, &id, &*ctx.host.entropy)?,

@@ -9,7 +9,7 @@ use farshore_core::id::NodeId;
 use farshore_core::limits::RETRY_BUDGET_MS;
 use farshore_core::peer::ShardError;
 use farshore_core::placement::{Candidate, Level, candidates};
-use farshore_core::policy::{Policy, can_place, compile_at};
+use farshore_core::policy::{Policy, can_place, compile};
 use farshore_core::scatter::layout::{Handicap, Layout};
 use farshore_core::scatter::{Scattered, floor_holds, narrower_scheme, scheme_without};
 use farshore_core::topology::{NodeRecord, NodeState};
@@ -30,10 +30,9 @@ const FULL_BELOW: (u64, u64) = (8 << 20, 16);
 
 /// The scheme for all nodes. If the policy needs the lost ones, it counts them too, and then those of the
 /// regions that a recovery has gone without.
-pub(super) fn full_scheme(ctx: &Context, policy: &Policy, nodes: &[NodeRecord]) -> Result<Scheme> {
-    let compile = |nodes: &[NodeRecord]| compile_at(ctx.catalogue.feature_level(), policy, nodes);
-    let found = compile(nodes).or_else(|_| compile(&assume_up(nodes, NodeState::Lost)));
-    let found = found.or_else(|why| compile(&with_former_regions(nodes)).map_err(|_| why));
+pub(super) fn full_scheme(policy: &Policy, nodes: &[NodeRecord]) -> Result<Scheme> {
+    let found = compile(policy, nodes).or_else(|_| compile(policy, &assume_up(nodes, NodeState::Lost)));
+    let found = found.or_else(|why| compile(policy, &with_former_regions(nodes)).map_err(|_| why));
     found.map_err(|why| Error::Policy(why.to_string()))
 }
 
@@ -66,7 +65,7 @@ impl ClusterView {
             candidates: candidates(&topology.nodes),
             with_down: candidates(&assume_up(&topology.nodes, NodeState::Down)),
             needs_down: AtomicBool::new(false),
-            full_scheme: full_scheme(ctx, &policy, &topology.nodes)?,
+            full_scheme: full_scheme(&policy, &topology.nodes)?,
             health: ctx.health.clone(),
             excluded: Arc::default(),
             refusing: Arc::default(),

@@ -8,7 +8,6 @@ use crate::format::scope::Scope;
 use crate::format::snapshot::COLLAPSED_TAG;
 use farshore_core::catalogue::{SnapshotLabel, SnapshotRecord};
 use farshore_core::id::SnapshotId;
-use farshore_core::level::{LEVEL_DUPLICATES, LEVEL_LINEAGE};
 use farshore_core::limits::SNAPSHOT_TAGS_MAX;
 use std::collections::BTreeSet;
 
@@ -31,7 +30,7 @@ pub(crate) fn record(
             time_ms: info.time_ms,
             utc_offset_min: info.utc_offset_min,
             bytes: info.stats.total_bytes,
-            tags: label_tags(&ctx.keys, info, scope, ctx.catalogue.feature_level()),
+            tags: label_tags(&ctx.keys, info, scope),
             partial: false,
         },
         sealed: info.seal_with(attachment, scope, &ctx.keys, &id, &*ctx.host.entropy)?,
@@ -39,14 +38,13 @@ pub(crate) fn record(
     })
 }
 
-/// Keyed hashes of the tags, which nodes can compare but not read, and the lineage. To the nodes of earlier
-/// releases, a result or a lineage would be a user's tag.
-pub(crate) fn label_tags(keys: &RepoKeys, info: &SnapshotInfo, scope: &Scope, level: u32) -> Vec<[u8; 8]> {
-    let tags = if level >= LEVEL_DUPLICATES { info.retention_tags() } else { info.tags.clone() };
+/// Keyed hashes of the tags, which nodes can compare but not read, and the lineage.
+pub(crate) fn label_tags(keys: &RepoKeys, info: &SnapshotInfo, scope: &Scope) -> Vec<[u8; 8]> {
+    let tags = info.retention_tags();
     let hashes =
         BTreeSet::from_iter(tags.iter().filter(|tag| *tag != COLLAPSED_TAG).map(|tag| keys.tag(tag)));
     let mut lineage = scope.lineage();
     lineage.stream = scope.stream(&info.paths);
-    let lineage = lineage.tags().filter(|_| level >= LEVEL_LINEAGE).map(|tag| tag.0);
+    let lineage = lineage.tags().map(|tag| tag.0);
     BTreeSet::from_iter(hashes.into_iter().chain(lineage).take(SNAPSHOT_TAGS_MAX)).into_iter().collect()
 }

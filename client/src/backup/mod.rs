@@ -350,7 +350,7 @@ impl<'a> Run<'a> {
         targets: &'a [Vec<u8>],
         topology: Topology,
     ) -> Result<(Self, Lease)> {
-        let scheme = cluster_view::full_scheme(ctx, &ctx.repo.policy, &topology.nodes)?;
+        let scheme = cluster_view::full_scheme(&ctx.repo.policy, &topology.nodes)?;
         let lease = Lease::open_for(
             ctx.source.is_stream(),
             &ctx.catalogue,
@@ -465,7 +465,7 @@ impl<'a> Run<'a> {
         let revision = extras.date_ms.map(|date_ms| Revision::Dated { date_ms, forget: None });
         let scope = coverage.finish(self, &mut info).await;
         let mut labelled = info.clone();
-        labelled.tags.extend(job_run.is_unconfirmed_at(&*self.ctx.catalogue).then(|| UNCONFIRMED_TAG.into()));
+        labelled.tags.extend(job_run.will_report.then(|| UNCONFIRMED_TAG.into()));
         let record = record(self.ctx, id, &labelled, extras.attachment, &scope)?;
         let committed = self.commit(record, &tracker, checkpoints.last(), revision).await?;
         checkpoints.clear(&earlier).await;
@@ -705,7 +705,7 @@ impl<'a> Run<'a> {
         let catalogue = &self.ctx.catalogue;
         let id = record.id;
         let record =
-            &SnapshotRecord { live: tracker.take_live().encode_for(catalogue.feature_level())?, ..record };
+            &SnapshotRecord { live: tracker.take_live().encode(), ..record };
         let commit = |through: Arc<dyn CatalogueApi>| async move {
             match revision {
                 None => through.commit_snapshot(self.session, record.clone(), replaces).await,

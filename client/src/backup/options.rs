@@ -3,13 +3,11 @@
 use super::parent::Trust;
 use super::report::Gaps;
 use super::rules::{Exclude, Rules};
-use crate::api::CatalogueApi;
 use crate::format::{Compression, SnapshotInfo};
 use crate::retention::GroupBy;
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::erasure::Scheme;
 use farshore_core::id::SnapshotId;
-use farshore_core::level::LEVEL_CONFIRMED_RUNS;
 
 /// What to back up, how, and with which snapshot metadata.
 #[derive(Clone, Debug)]
@@ -95,13 +93,6 @@ pub struct JobRun {
     pub state_dir: Option<std::path::PathBuf>,
     /// The own time of the job's last snapshot, which shows whether that record is lost or outdated.
     pub last_snapshot_ms: Option<u64>,
-}
-
-impl JobRun {
-    /// Nodes below that level would never confirm the snapshot.
-    pub(crate) fn is_unconfirmed_at(&self, catalogue: &dyn CatalogueApi) -> bool {
-        self.will_report && catalogue.feature_level() >= LEVEL_CONFIRMED_RUNS
-    }
 }
 
 /// How a backup that is not full chooses its parent snapshot.

@@ -13,7 +13,7 @@ use crate::format::config::ChunkSizes;
 use crate::format::{Compression, ContentIter, DirIter, Entry, Node, unseal};
 use crate::pattern::Case;
 use crate::progress::Silent;
-use crate::testing::{MemoryCluster, Notices, host};
+use crate::testing::{MemoryCluster, host};
 use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_core::catalogue::PackKind;
@@ -774,24 +774,6 @@ async fn a_refused_checkpoint_is_not_made_again_at_once() {
     let minute = tokio::time::timeout(Duration::from_secs(60), checkpoints.run(&tracker, &report));
     assert!(minute.await.is_err(), "it goes on for ever");
     assert_eq!(bench.cluster.state().refused_commits, 6);
-}
-
-/// The warning must come early, not after everything was read and uploaded.
-#[tokio::test(start_paused = true)]
-async fn a_snapshot_too_scattered_for_its_record_is_announced_once() {
-    let mut bench = bench();
-    let notices = Arc::new(Notices::default());
-    bench.ctx.progress = notices.clone();
-    let options = bench.options(SnapshotKind::Full, &["/src"]);
-    let tracker = ChunkTracker::default();
-    let report = Report::new(notices.clone(), &options);
-    (0..430_000).for_each(|no| tracker.present(ChunkId([1; 32]), Ordinal(no << 16)));
-    report.stored(1, 1, false);
-    let checkpoints = Checkpoints::new(&bench.ctx, SessionId([9; 16]), [0; 16], &options);
-    let run = checkpoints.run(&tracker, &report);
-    assert!(tokio::time::timeout(Duration::from_secs(12), run).await.is_err());
-    let said = notices.0.lock().unwrap();
-    assert!(said.len() == 1 && said[0].contains("too scattered"), "{said:?}");
 }
 
 /// An oversized snapshot description must not fail the backup after all data is stored.

@@ -22,7 +22,6 @@ impl Listings {
             let why = match listing {
                 StoreListing::Listed(_) => continue,
                 StoreListing::Failed(why) => why,
-                StoreListing::Unsupported => "it runs an older release, or is resyncing its catalogue",
             };
             tracing::info!(node = %node.name, %why, "a node did not list its store");
             unlisted.insert(node.region.to_string());

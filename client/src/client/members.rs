@@ -19,9 +19,9 @@ pub struct MemberList {
 }
 
 impl MemberList {
-    /// `None` if the cluster's feature level has no list.
+    /// `None` for the old cluster that `setup --upgrade` is about to upgrade.
     pub async fn read(client: &Client) -> Result<Option<Self>> {
-        if !has_members(client).await? {
+        if client.status().await?.feature_level < LEVEL_MEMBERS {
             return Ok(None);
         }
         let (version, entries) = client.operator()?.members().await?;
@@ -38,15 +38,6 @@ impl MemberList {
         };
         self.client.operator()?.change_members(request).await
     }
-}
-
-/// Whether the cluster's feature level has the list, and with it the fleet's settings and findings.
-pub(super) async fn has_members(client: &Client) -> Result<bool> {
-    if client.catalogue().feature_level() < LEVEL_MEMBERS {
-        // The level comes with the topology.
-        client.topology().await?;
-    }
-    Ok(client.catalogue().feature_level() >= LEVEL_MEMBERS)
 }
 
 /// Each node that is not retired, with the certificates that it uses, if it answers.

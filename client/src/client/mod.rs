@@ -43,7 +43,7 @@ use farshore_core::health::NodeHealth;
 use farshore_core::host::Host;
 use farshore_core::id::{NodeId, RepoId};
 use farshore_core::peer::ShardIo;
-use farshore_core::policy::{Policy, compile_at};
+use farshore_core::policy::{Policy, compile};
 use farshore_core::topology::{Name, NodeRecord, Region};
 use farshore_proto::peers::Peers;
 use farshore_proto::wire::ScrubStatusReply;
@@ -283,7 +283,7 @@ impl Client {
     /// feature level.
     pub async fn scheme_for(&self, policy: &Policy) -> Result<Scheme> {
         let nodes = self.topology().await?.nodes;
-        compile_at(self.0.api.feature_level(), policy, &nodes).map_err(|e| Error::Policy(e.to_string()))
+        compile(policy, &nodes).map_err(|e| Error::Policy(e.to_string()))
     }
 
     /// Returns the cluster's members.

@@ -18,7 +18,7 @@ use farshore_core::catalogue::{
 use farshore_core::id::{
     ChunkId, ClusterId, NodeId, Ordinal, PackNo, RepoId, SessionId, SnapshotId, StripeId,
 };
-use farshore_core::level::{LEVEL_LIVE_PARTS, LEVEL_OPERATIONS, LEVEL_REWRITE};
+use farshore_core::level::{BelowFloor, LEVEL_FLOOR};
 use farshore_core::limits::{
     COMMIT_PACKS_MAX, LOOKUP_CHUNKS_MAX, MIGRATIONS_MAX, NODES_LISTED_MAX, PAGE_ROWS_MAX,
     SNAPSHOTS_PER_COMMAND_MAX,
@@ -34,6 +34,12 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Longer than a leader waits for a silent node.
+const FLOOR_WAIT: Duration = Duration::from_secs(30);
+const FLOOR_POLL: Duration = Duration::from_millis(100);
 
 /// Parts of a live set that are sent at the same time.
 const PARTS_IN_FLIGHT: usize = 4;
@@ -198,12 +204,21 @@ impl GrpcCatalogue {
         Ok(reply.ordinals_plus_one.into_iter().map(|n| n.checked_sub(1).map(Ordinal)).collect())
     }
 
-    async fn has_level(&self, level: u32) -> Result<bool> {
-        if self.feature_level() < level {
+    /// Old nodes would accept a snapshot, and misread its label. A cluster of new ones reaches the floor soon.
+    async fn await_floor(&self) -> Result<()> {
+        let deadline = Instant::now() + FLOOR_WAIT;
+        let level = || self.feature_level.load(Ordering::Relaxed);
+        while level() < LEVEL_FLOOR {
             // The level comes with the topology.
             self.topology().await?;
+            if level() < LEVEL_FLOOR {
+                if Instant::now() >= deadline {
+                    return Err(Error::Invalid(BelowFloor(level()).to_string()));
+                }
+                tokio::time::sleep(FLOOR_POLL).await;
+            }
         }
-        Ok(self.feature_level() >= level)
+        Ok(())
     }
 
     /// Commits a snapshot, and sends the parts of its live set that the cluster lacks.
@@ -216,7 +231,7 @@ impl GrpcCatalogue {
     ) -> Result<SnapshotCommitted> {
         let repo = snapshot.repo;
         let mut parts = Vec::new();
-        if snapshot.live.len() > self.part_sizes.whole_bytes_max && self.feature_level() >= LEVEL_LIVE_PARTS {
+        if snapshot.live.len() > self.part_sizes.whole_bytes_max {
             parts = split(&snapshot.live, self.part_sizes.ordinals)?;
             snapshot.live = encode_manifest(parts.iter().map(|part| part_id(part)));
         }
@@ -321,6 +336,7 @@ impl CatalogueApi for GrpcCatalogue {
     }
 
     async fn open_session(&self, id: SessionId, repo: RepoId, seen: u64) -> Result<OpenedSession> {
+        self.await_floor().await?;
         let session = bytes(id.as_bytes());
         let repo = bytes(repo.as_bytes());
         let request = wire::OpenSessionRequest { session, repo, seen };
@@ -395,7 +411,7 @@ impl CatalogueApi for GrpcCatalogue {
     async fn dates(&self, repo: RepoId) -> Result<Dates> {
         let mut dates = Dates::default();
         let mut request = wire::ListDatesRequest { repo: bytes(repo.as_bytes()), ..Default::default() };
-        let mut more = self.has_level(LEVEL_REWRITE).await?;
+        let mut more = true;
         while more {
             let reply = ask!(self, rewrite.list_dates, request.clone()).await?;
             more = reply.more && reply.dates.last().is_some_and(|last| last.snapshot > request.after);
@@ -421,12 +437,7 @@ impl CatalogueApi for GrpcCatalogue {
                     repo: bytes(repo.as_bytes()),
                     snapshots: ids.iter().map(|id| bytes(id.as_bytes())).collect(),
                 };
-                match rewrite(channel).check_removal(Self::ask(request, self.freshness)).await {
-                    Err(status) if status.code() == tonic::Code::Unimplemented => {
-                        Ok(tonic::Response::new(Default::default()))
-                    }
-                    reply => reply,
-                }
+                rewrite(channel).check_removal(Self::ask(request, self.freshness)).await
             });
             for found in reply.await?.stronger {
                 let id = SnapshotId::from_slice(&found.snapshot).map_err(|why| protocol_error(why.into()))?;
@@ -437,7 +448,7 @@ impl CatalogueApi for GrpcCatalogue {
     }
 
     async fn probe_snapshot(&self, repo: RepoId, snapshot: SnapshotId) -> Result<Option<SnapshotProbe>> {
-        observer::probe_snapshot(&self.connection, self.feature_level(), repo, snapshot).await
+        observer::probe_snapshot(&self.connection, repo, snapshot).await.map(Some)
     }
 
     async fn list_snapshots(
@@ -472,9 +483,6 @@ impl CatalogueApi for GrpcCatalogue {
     }
 
     async fn clock(&self) -> Result<Option<wire::ClockReply>> {
-        if !self.has_level(LEVEL_OPERATIONS).await? {
-            return Ok(None);
-        }
         Ok(Some(ask!(self, catalogue.get_clock, wire::GetClockRequest::default()).await?))
     }
 
@@ -530,18 +538,14 @@ impl CatalogueApi for GrpcCatalogue {
 
     async fn detailed_status(&self) -> Result<(ClusterStatus, StatusDetails)> {
         // The facts come first. A shard that a node reports in between is then in the status.
-        let mut facts = observer::facts(&self.connection, self.feature_level()).await?;
+        let mut facts = observer::facts(&self.connection).await?;
         let (reply, has_moved) = self.majority_status().await?;
         if has_moved {
-            facts = observer::facts(&self.connection, self.feature_level()).await?;
+            facts = observer::facts(&self.connection).await?;
         }
         let (status, details) = detailed_status_of(reply).map_err(protocol_error)?;
         self.learn_from_status(&status);
         Ok((status, StatusDetails { facts, ..details }))
-    }
-
-    fn feature_level(&self) -> u32 {
-        self.feature_level.load(Ordering::Relaxed)
     }
 
     fn outlast_outages(&self) -> Option<OutageGuard> {
@@ -554,7 +558,6 @@ impl CatalogueApi for GrpcCatalogue {
         if self.freshness == Freshness::AsFound {
             return None;
         }
-        // It shares the feature level, so that a confirmation splits a live set as the commit did.
         let connection = self.connection.elsewhere()?;
         let peers = self.peers.clone();
         let feature_level = self.feature_level.clone();

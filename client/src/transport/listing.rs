@@ -13,7 +13,7 @@ use farshore_proto::wire::ListStoreRequest;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tonic::{Code, Request};
+use tonic::Request;
 
 /// Lists the stores of these nodes concurrently. `stale` lets them answer without a quorum.
 pub(super) async fn list_stores(
@@ -48,7 +48,6 @@ async fn list_store(peers: &Peers, node: NodeId, repo: RepoId, stale: bool) -> S
         let request = if stale { stale_request(page.clone()) } else { Request::new(page.clone()) };
         let reply = match client.list_store(request).await {
             Ok(reply) => reply.into_inner(),
-            Err(status) if status.code() == Code::Unimplemented => return StoreListing::Unsupported,
             Err(status) => return StoreListing::Failed(ApiError::from_status(status).to_string()),
         };
         missing.extend(reply.missing.into_iter().map(|(no, shards)| (PackNo(no), shards)));

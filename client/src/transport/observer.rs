@@ -1,92 +1,61 @@
-//! Calls of the Observer service, which nodes of earlier releases lack.
+//! Calls of the Observer service.
 
+use super::rpc::rpc;
 use super::failover::{FailoverConnection, Timeout};
 use super::topology::Operator;
 use crate::api::{NodeFacts, SnapshotProbe};
 use crate::error::{Error, Result};
 use bytes::Bytes;
 use farshore_core::id::{NodeId, PackId, RepoId, SnapshotId};
-use farshore_core::level::{LEVEL_FIRST, LEVEL_OPERATIONS};
 use farshore_core::topology::{Change, NodeRecord};
 use farshore_proto::channel::observer;
 use farshore_proto::wire;
 use std::collections::BTreeMap;
-use tonic::{Code, Response, Status};
 
 impl Operator {
-    /// Predicts the re-encoding that follows from these changes and hypothetical new nodes. `None` if the
-    /// node that answers runs an earlier release.
-    pub async fn plan_recoding(
-        &self,
-        changes: &[Change],
-        added: &[NodeRecord],
-    ) -> Result<Option<wire::RecodingPlan>> {
-        let reply = self.connection.send(Timeout::Scan, |channel| async move {
-            let request = wire::PlanRecodingRequest {
-                changes: changes.iter().copied().map(Into::into).collect(),
-                added: added.iter().cloned().map(Into::into).collect(),
-            };
-            if_served(LEVEL_FIRST, observer(channel).plan_recoding(request).await)
-        });
-        Ok(reply.await?)
+    /// Predicts the re-encoding that follows from these changes and hypothetical new nodes.
+    pub async fn plan_recoding(&self, changes: &[Change], added: &[NodeRecord]) -> Result<wire::RecodingPlan> {
+        let request = wire::PlanRecodingRequest {
+            changes: changes.iter().copied().map(Into::into).collect(),
+            added: added.iter().cloned().map(Into::into).collect(),
+        };
+        Ok(rpc!(self, Scan, observer.plan_recoding, request).await?)
     }
 
-    /// Lists the last good backup of each job, and of each repository without jobs. `None` if the node that
-    /// answers runs an earlier release.
-    pub async fn last_backups(&self) -> Result<Option<Vec<wire::LastBackup>>> {
-        let reply = self.connection.send(Timeout::Short, |channel| async move {
-            if_served(
-                LEVEL_FIRST,
-                observer(channel).list_last_backups(wire::GetFactsRequest::default()).await,
-            )
-        });
-        Ok(reply.await?.map(|listed| listed.backups))
+    /// Lists the last good backup of each job, and of each repository without jobs.
+    pub async fn last_backups(&self) -> Result<Vec<wire::LastBackup>> {
+        Ok(rpc!(self, Short, observer.list_last_backups, wire::GetFactsRequest::default()).await?.backups)
     }
 }
 
-/// Fetches the facts of all nodes. `level` is the cluster's feature level.
-pub(super) async fn facts(
-    connection: &FailoverConnection,
-    level: u32,
-) -> Result<BTreeMap<NodeId, NodeFacts>> {
+/// Fetches the facts of all nodes.
+pub(super) async fn facts(connection: &FailoverConnection) -> Result<BTreeMap<NodeId, NodeFacts>> {
     let reply = connection.send(Timeout::Short, |channel| async move {
-        if_served(level, observer(channel).get_facts(wire::GetFactsRequest::default()).await)
+        observer(channel).get_facts(wire::GetFactsRequest::default()).await
     });
-    Ok(reply.await?.map(facts_of).unwrap_or_default())
+    Ok(facts_of(reply.await?))
 }
 
 pub(super) async fn unwritable_nodes(connection: &FailoverConnection) -> Result<wire::UnwritableNodes> {
     let reply = connection.send(Timeout::Short, |channel| async move {
-        if_served(LEVEL_FIRST, observer(channel).list_unwritable(wire::GetFactsRequest::default()).await)
+        observer(channel).list_unwritable(wire::GetFactsRequest::default()).await
     });
-    Ok(reply.await?.unwrap_or_default())
+    Ok(reply.await?)
 }
 
 pub(super) async fn probe_snapshot(
     connection: &FailoverConnection,
-    level: u32,
     repo: RepoId,
     snapshot: SnapshotId,
-) -> Result<Option<SnapshotProbe>> {
+) -> Result<SnapshotProbe> {
     let reply = connection.send(Timeout::Rows, |channel| async move {
         let request = wire::ProbeSnapshotRequest {
             repo: Bytes::copy_from_slice(repo.as_bytes()),
             snapshot: Bytes::copy_from_slice(snapshot.as_bytes()),
         };
-        if_served(level, observer(channel).probe_snapshot(request).await)
+        observer(channel).probe_snapshot(request).await
     });
-    reply.await?.map(probe_of).transpose()
-}
-
-/// Accepts "unimplemented" while the cluster may have nodes of an earlier release. Later it comes
-/// only from a node that is resyncing, and another node is asked.
-fn if_served<T>(level: u32, reply: Result<Response<T>, Status>) -> Result<Response<Option<T>>, Status> {
-    match reply {
-        Err(status) if status.code() == Code::Unimplemented && level < LEVEL_OPERATIONS => {
-            Ok(Response::new(None))
-        }
-        reply => Ok(reply?.map(Some)),
-    }
+    probe_of(reply.await?)
 }
 
 fn probe_of(reply: wire::ProbeSnapshotReply) -> Result<SnapshotProbe> {

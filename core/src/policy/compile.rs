@@ -3,7 +3,6 @@
 use super::domains::Domains;
 use super::{FLOOR_NODES_DEFAULT, Policy};
 use crate::erasure::{BadScheme, Scheme};
-use crate::level::{FEATURE_LEVEL, LEVEL_PROVIDERS};
 use crate::limits::{PROVIDER_SPREAD_MAX, STRIPE_WIDTH_DEFAULT};
 use crate::topology::{NodeRecord, NodeState};
 use std::collections::BTreeMap;
@@ -39,18 +38,11 @@ fn nearest_text(nearest: &Option<Policy>) -> String {
 /// The scheme that satisfies the policy on these nodes with the least overhead. Ties go to the
 /// widest, which has smaller shards and rarer losses.
 pub fn compile(policy: &Policy, nodes: &[NodeRecord]) -> Result<Scheme, PolicyError> {
-    compile_at(FEATURE_LEVEL, policy, nodes)
-}
-
-/// Like [`compile`], at a given feature level. Below level 8 placement ignores providers, so the
-/// scheme needs parity for the worst placement.
-pub fn compile_at(level: u32, policy: &Policy, nodes: &[NodeRecord]) -> Result<Scheme, PolicyError> {
     if policy.survives_nothing() {
         return Err(PolicyError::Nothing);
     }
-    let limits_providers = level >= LEVEL_PROVIDERS;
-    let by_zone = Search { nodes: storage_nodes(nodes), zones: zone_sizes(nodes), limits_providers };
-    let search = Search { nodes: storage_nodes(nodes), zones: Vec::new(), limits_providers };
+    let by_zone = Search { nodes: storage_nodes(nodes), zones: zone_sizes(nodes) };
+    let search = Search { nodes: storage_nodes(nodes), zones: Vec::new() };
     // With too few zones, the data still survives the loss of single nodes.
     match by_zone.best(policy).or_else(|| search.best(policy)) {
         Some(code) => Ok(code.scheme()?),
@@ -164,15 +156,13 @@ struct Search<'a> {
     nodes: Domains<'a>,
     /// The nodes in each zone, largest first.
     zones: Vec<usize>,
-    /// Whether a scheme may limit the shards per provider.
-    limits_providers: bool,
 }
 
 impl Search<'_> {
     /// The code with the least n/k, then the greatest n.
     fn best(&self, policy: &Policy) -> Option<Code> {
         let better = |best: Code, code: Code| if code.is_better_than(&best) { code } else { best };
-        if policy.providers > 0 && self.limits_providers {
+        if policy.providers > 0 {
             // Of equal codes the first wins: the loosest limit per region leaves repair most
             // choice.
             let limits =

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::id::{NodeId, StripeId};
-use crate::level::LEVEL_PROVIDERS;
 use crate::limits::STRIPE_WIDTH_DEFAULT;
 use crate::placement::{Level, assign, candidates};
 use crate::topology::{NodeRecord, NodeState};
@@ -86,8 +85,6 @@ fn a_provider_takes_all_its_regions_along() {
     assert_eq!(compiled("1 provider + 1 region", &nodes), Ok((6, 6, 2)));
     let lopsided = cluster(&[("a/1", 2), ("a/2", 2), ("a/3", 2), ("b/1", 2)]);
     assert_eq!(compiled("1 provider", &lopsided), Ok((2, 2, 2)));
-    let before = compile_at(LEVEL_PROVIDERS - 1, &Policy::ONE_PROVIDER, &lopsided);
-    assert_eq!(before, Ok(Scheme::new(2, 6, 2).unwrap()), "without a limit, parity covers the worst case");
 }
 
 #[test]

@@ -9,9 +9,8 @@
 
 use crate::erasure::Scheme;
 use crate::id::NodeId;
-use crate::level::{LEVEL_FIRST, LEVEL_PROVIDERS};
 use crate::placement::{Candidate, candidates};
-use crate::policy::{Policy, can_place, compile_at};
+use crate::policy::{Policy, can_place, compile};
 use crate::topology::{NodeRecord, Region};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -86,9 +85,7 @@ fn regions(nodes: &[NodeRecord]) -> BTreeSet<&Region> {
 
 /// `scheme` if these nodes can hold it, or else their own.
 fn fit(policy: &Policy, scheme: Scheme, nodes: &[NodeRecord]) -> Option<Scheme> {
-    // `scheme` shows whether the cluster's feature level allows a limit per provider.
-    let level = if scheme.provider_spread().is_some() { LEVEL_PROVIDERS } else { LEVEL_FIRST };
-    if can_place(scheme, nodes) { Some(scheme) } else { compile_at(level, policy, nodes).ok() }
+    if can_place(scheme, nodes) { Some(scheme) } else { compile(policy, nodes).ok() }
 }
 
 /// Gives up at most half of the data shards, so that the rest fit on these nodes.

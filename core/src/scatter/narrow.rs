@@ -4,10 +4,9 @@ use super::shards_left;
 use crate::catalogue::ShardRecord;
 use crate::erasure::Scheme;
 use crate::id::{NodeId, ShardHash, StripeId};
-use crate::level::{LEVEL_FIRST, LEVEL_PROVIDERS};
 use crate::mutant::{Mutant, mutant};
 use crate::placement::{Assignment, Level, assign, candidates};
-use crate::policy::{Policy, compile_at};
+use crate::policy::{Policy, compile};
 use crate::topology::NodeRecord;
 use std::collections::BTreeSet;
 
@@ -27,9 +26,7 @@ pub fn narrower_scheme(
         return None;
     }
     let width = |scheme: &Scheme| (scheme.k(), scheme.n());
-    // `than` shows whether the cluster's feature level allows a limit per provider.
-    let level = if than.provider_spread().is_some() { LEVEL_PROVIDERS } else { LEVEL_FIRST };
-    compile_at(level, policy, &usable).ok().filter(|code| width(code) < width(&than))
+    compile(policy, &usable).ok().filter(|code| width(code) < width(&than))
 }
 
 /// The scheme to use for `wanted` while these nodes are `absent`. It keeps the policy if the others can.

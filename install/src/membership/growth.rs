@@ -51,26 +51,14 @@ impl Cost {
     }
 }
 
-/// `None` if the cluster runs a release that cannot tell.
-pub async fn predict(
-    client: &Client,
-    changes: &[Change],
-    added: &[NodeRecord],
-) -> Result<Option<Recoding>, Exit> {
+/// The re-encoding that follows from these changes and new nodes.
+pub async fn predict(client: &Client, changes: &[Change], added: &[NodeRecord]) -> Result<Recoding, Exit> {
     let plan = client.operator()?.plan_recoding(changes, added).await?;
-    Ok(plan.map(|plan| Recoding {
-        automatic: Cost::new(plan.automatic),
-        on_request: Cost::new(plan.on_request),
-    }))
+    Ok(Recoding { automatic: Cost::new(plan.automatic), on_request: Cost::new(plan.on_request) })
 }
 
 /// Empty if nothing is to be re-encoded.
-pub fn describe_recoding(recoding: Option<&Recoding>) -> Vec<String> {
-    let Some(Recoding { automatic, on_request }) = recoding else {
-        return vec![
-            "The nodes run an earlier release, which may re-encode all data without a budget.".into(),
-        ];
-    };
+pub fn describe_recoding(Recoding { automatic, on_request }: &Recoding) -> Vec<String> {
     let needed = format!(
         "Maintenance will rewrite {} to protect it better.\nThat sends {}.",
         Bytes(automatic.bytes),

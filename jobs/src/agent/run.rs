@@ -163,7 +163,7 @@ impl Backup<'_> {
             }
             Step::OnFailure => runner.hook(Hook::Failed, &code(), Some(run)).await?,
             Step::Report => {
-                self.tag_for_earlier_releases(&state.outcome).await;
+                self.tag_old_failures().await;
                 self.report(&state.outcome, state.is_leased).await?;
                 self.publish_failure(state).await;
             }
@@ -302,18 +302,11 @@ impl Backup<'_> {
         });
     }
 
-    /// Below level 14 a snapshot is never unconfirmed, so only a tag can show that its run has failed. The state
-    /// of an earlier release may owe such tags too.
-    async fn tag_for_earlier_releases(&self, outcome: &Outcome) {
-        let Some(Snapshot { id, summary }) = &self.snapshot else { return };
+    /// Tags the snapshots of the failed runs that the migration of the state has found.
+    async fn tag_old_failures(&self) {
         let runner = self.runner;
         let store = &runner.agent.store;
         let name = &runner.job.name;
-        // An unchanged source has the snapshot of an earlier run.
-        if !outcome.is_saved() && summary.snapshot_id.is_some() && !summary.unconfirmed {
-            let tag = BackupResult::Failed.tag().map(|tag| (id.to_string(), tag.into()));
-            store.update_results(name, |results| results.untagged.extend(tag));
-        }
         for (id, tag) in store.results(name).untagged {
             let stop = async {
                 runner.stopped(Some(self.run)).await;

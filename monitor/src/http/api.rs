@@ -13,7 +13,6 @@ use farshore_client::transport::grpc::detailed_status_of;
 use farshore_client::transport::jobs::jobs_of;
 use farshore_client::transport::observer::facts_of;
 use farshore_core::id::{NodeId, hex};
-use farshore_core::level::LEVEL_MEMBERS;
 use farshore_core::limits::{CATALOGUE_CALL_MS, MESSAGE_BYTES_MAX};
 use farshore_core::units::rfc3339;
 use farshore_node::rpc::health::unready;
@@ -178,18 +177,16 @@ impl Handler {
         Ok(facts_of(observer.get_facts(wire::GetFactsRequest::default()).await?.into_inner()))
     }
 
-    /// The fleet of the cluster that `report` is about.
-    pub(crate) async fn fleet(&self, report: &Report) -> Result<Fleet, HttpError> {
+    pub(crate) async fn fleet(&self) -> Result<Fleet, HttpError> {
         let jobs = self.catalogue().list_jobs(wire::ListJobsRequest::default()).await?;
-        self.fleet_with(jobs.into_inner(), report).await
+        self.fleet_with(jobs.into_inner()).await
     }
 
-    async fn fleet_with(&self, jobs: wire::ListJobsReply, report: &Report) -> Result<Fleet, HttpError> {
+    async fn fleet_with(&self, jobs: wire::ListJobsReply) -> Result<Fleet, HttpError> {
         let mut fleet = Fleet::of_jobs(jobs_of(jobs)?);
         let mut members =
             MembersClient::new(self.services.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let mut next =
-            (report.status().feature_level >= LEVEL_MEMBERS).then(wire::ListMachinesRequest::default);
+        let mut next = Some(wire::ListMachinesRequest::default());
         while let Some(request) = next {
             next = fleet.add_page(&request, members.list_machines(request.clone()).await?.into_inner())?;
         }
@@ -228,7 +225,7 @@ impl Handler {
                 .list_jobs(stale_request(wire::ListJobsRequest::default()))
                 .await?
                 .into_inner();
-            let fleet = self.fleet_with(jobs.clone(), &report).await.map_err(Exit::from);
+            let fleet = self.fleet_with(jobs.clone()).await.map_err(Exit::from);
             metrics::text(&with_listing(report, fleet.as_ref()), self.node, &jobs.jobs)
         } else {
             metrics::text(&detailed_report((status, details)), self.node, &[])
@@ -240,7 +237,7 @@ impl Handler {
     async fn status(self) -> Outcome {
         let mut report = self.report().await?;
         if !report.status().stale {
-            let fleet = self.fleet(&report).await.map_err(Exit::from);
+            let fleet = self.fleet().await.map_err(Exit::from);
             report = with_listing(report, fleet.as_ref());
         }
         json(Status::new(&report))

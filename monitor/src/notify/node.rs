@@ -72,7 +72,7 @@ async fn poll(node: &Node, services: &Handler, notifier: &Notifier) {
         return notifier.update(|state, now| state.observe(found, is_of_quorum, now));
     }
     let jobs = match &report {
-        Ok(report) => within(POLL, async { Ok(services.fleet(report).await?) }).await.ok(),
+        Ok(_) => within(POLL, async { Ok(services.fleet().await?) }).await.ok(),
         Err(_) => None,
     };
     let view = View { report, jobs, scope: Jobs::All };

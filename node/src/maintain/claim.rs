@@ -8,7 +8,6 @@ use crate::maintain::context::NodeContext;
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::{Command, Orphan, ShardRecord};
 use farshore_core::id::{ShardId, StripeId};
-use farshore_core::level::LEVEL_LINEAGE;
 use std::convert::Infallible;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -79,8 +78,7 @@ impl Claims {
         term: Duration,
         until: &mut Instant,
     ) -> Result<Infallible, WorkFailed> {
-        // Nodes of earlier releases ignore renewals.
-        while ctx.view()?.level() >= LEVEL_LINEAGE {
+        loop {
             sleep_until(*until - term / 4).await;
             let renewals = Claim::command(self.stripes().iter_mut().map(|(stripe, count)| {
                 *count += 1;
@@ -89,12 +87,10 @@ impl Claims {
             timeout_at(*until, ctx.propose_leading(renewals)).await.map_err(|_| expired())??;
             // A timeout does not fire if the process was paused until the reply had come.
             if Instant::now() >= *until {
-                break;
+                return Err(expired());
             }
             *until += term;
         }
-        sleep_until(*until).await;
-        Err(expired())
     }
 
     fn stripes(&self) -> MutexGuard<'_, Vec<(StripeId, u32)>> {

@@ -1,6 +1,8 @@
 //! The components that nearly every worker and RPC handler needs. State that only some of them use,
 //! such as leases or repair status, is passed to those as a separate handle.
 
+use farshore_core::level::{BelowFloor, LEVEL_FLOOR};
+use farshore_proto::status::ApiError;
 use crate::catalogue::{CatalogueError, View};
 use crate::config::{Seed, Timing};
 use crate::maintain::budgets::SharedBudgets;
@@ -64,14 +66,29 @@ impl NodeContext {
         Ok(self.view()?)
     }
 
+    /// Fails until the leader has raised a new or an old cluster to the floor. The caller may retry.
+    pub(crate) async fn check_floor(&self) -> Result<(), ApiError> {
+        let level = || self.view().map(|view| view.level()).map_err(|why| ApiError::Internal(why.to_string()));
+        if level()? < LEVEL_FLOOR {
+            // This replica may lag.
+            self.consensus.read_index().await?;
+        }
+        match level()? {
+            LEVEL_FLOOR.. => Ok(()),
+            level => Err(ApiError::Unreachable(BelowFloor(level).to_string())),
+        }
+    }
+
     /// Proposes a command. A refusal is an error, because workers propose what they just checked.
     pub async fn propose(&self, command: Command) -> Result<Reply, WorkFailed> {
+        self.check_floor().await?;
         refusal_to_error(self.consensus.propose(command).await?)
     }
 
     /// Proposes a command only if this node leads. A leader's own decisions must not be forwarded
     /// to its successor, which may have newer information.
     pub(crate) async fn propose_leading(&self, command: Command) -> Result<Reply, WorkFailed> {
+        self.check_floor().await?;
         refusal_to_error(self.consensus.propose_leading(command).await?)
     }
 

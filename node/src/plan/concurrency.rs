@@ -2,7 +2,6 @@
 
 use super::Rebuild;
 use farshore_core::id::NodeId;
-use farshore_core::level::LEVEL_MIGRATE;
 use farshore_core::limits::{
     BUILDS_IN_FLIGHT_MAX, MOVE_QUICK_MS, MOVES_EXTRA_MAX, NODES_PER_COMPACTION, NODES_PER_REBUILD,
     REBUILDS_IN_FLIGHT_MAX,
@@ -10,11 +9,9 @@ use farshore_core::limits::{
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Concurrent rebuilds in a cluster with this many storage nodes, at this feature level.
-pub(crate) fn rebuilds_at_once(nodes: usize, level: u32) -> usize {
-    let rebuilds = (nodes / NODES_PER_REBUILD).max(REBUILDS_IN_FLIGHT_MAX);
-    // At a lower level, a node may be too old to rebuild. The leader then holds the shards in memory.
-    if level < LEVEL_MIGRATE { rebuilds.min(BUILDS_IN_FLIGHT_MAX) } else { rebuilds }
+/// Concurrent rebuilds in a cluster with this many storage nodes.
+pub(crate) fn rebuilds_at_once(nodes: usize) -> usize {
+    (nodes / NODES_PER_REBUILD).max(REBUILDS_IN_FLIGHT_MAX)
 }
 
 /// Concurrent compactions if this many nodes can run them. Repair needs the bandwidth more.
@@ -103,8 +100,7 @@ mod tests {
     #[test]
     fn concurrency_grows_with_the_cluster() {
         let sizes = [1, 12, 16, 32, 100, 1_024];
-        assert_eq!(sizes.map(|nodes| rebuilds_at_once(nodes, LEVEL_MIGRATE)), [4, 4, 4, 8, 25, 256]);
-        assert_eq!(rebuilds_at_once(100, LEVEL_MIGRATE - 1), 8);
+        assert_eq!(sizes.map(rebuilds_at_once), [4, 4, 4, 8, 25, 256]);
         assert_eq!(sizes.map(|nodes| compactions_at_once(nodes, false)), [1, 4, 5, 10, 33, 341]);
         assert_eq!(compactions_at_once(100, true), 1);
     }

@@ -220,6 +220,7 @@ impl Gate {
         caller: Caller,
         command: Command,
     ) -> Result<Result<Reply, Refusal>, ApiError> {
+        ctx.check_floor().await?;
         let actor = actor(caller)?;
         if let Actor::Client(client) = &actor
             && self.denials.is_rate_limited(client)

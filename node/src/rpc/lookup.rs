@@ -5,7 +5,6 @@ use crate::catalogue::{CatalogueError, View};
 use crate::maintain::context::NodeContext;
 use farshore_core::host::waiting;
 use farshore_core::id::{ChunkId, NodeId, Ordinal, RepoId};
-use farshore_core::level::LEVEL_DUPLICATES;
 use farshore_core::limits::STATUS_CONFIRM_MS;
 use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::topology::NodeState;
@@ -22,7 +21,7 @@ pub(super) async fn offered(
     only_readable: bool,
 ) -> Result<Vec<Option<Ordinal>>, CatalogueError> {
     let compute = ctx.host.compute.as_ref();
-    if view.level() < LEVEL_DUPLICATES || mutant(Mutant::ReuseUnreadable) {
+    if mutant(Mutant::ReuseUnreadable) {
         return waiting(compute, move || view.offered(repo, &ids)).await;
     }
     let absent = uncounted(&view, repo, only_readable)?;

@@ -4,7 +4,6 @@ use crate::args::{ClockArgs, Global};
 use crate::exit::{self, Exit};
 use crate::input::profile;
 use crate::output::{json, zone};
-use farshore_core::level::LEVEL_OPERATIONS;
 use farshore_core::units::{parse_date, rfc3339};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -30,12 +29,11 @@ pub(crate) async fn run(args: &ClockArgs, global: &Global) -> Result<u8, Exit> {
     let date_ms = args.confirm.as_deref().map(parse_date).transpose();
     let date_ms = date_ms.map_err(|why| Exit::failure(format!("--confirm: {why}")))?;
     let client = profile::connect(global).await?;
-    let too_old =
-        || Exit::failure(format!("this needs feature level {LEVEL_OPERATIONS}: update all nodes first"));
-    let mut clock = client.clock().await?.ok_or_else(too_old)?;
+    let no_clock = || Exit::failure("only a running cluster has a clock");
+    let mut clock = client.clock().await?.ok_or_else(no_clock)?;
     if let Some(date_ms) = date_ms {
         client.operator()?.confirm_time(date_ms + NOON_MS).await?;
-        clock = client.clock().await?.ok_or_else(too_old)?;
+        clock = client.clock().await?.ok_or_else(no_clock)?;
     }
     let witnessed_ms = clock.catalogue_ms.saturating_sub(clock.unconfirmed_ms);
     if global.json {

@@ -41,7 +41,7 @@ pub(crate) async fn run(args: &PlanArgs, global: &Global) -> Result<u8, Exit> {
     if global.json {
         json::print(&Output::new(&shown, recoding, &topology));
     } else {
-        print!("{}", as_text(&shown, recoding.as_ref(), &topology));
+        print!("{}", as_text(&shown, &recoding, &topology));
     }
     Ok(exit::OK)
 }
@@ -75,8 +75,8 @@ enum Output {
         refused: Vec<String>,
         /// Cost of the traffic, in millionths of the currency unit.
         price_micros: u64,
-        /// The re-encoding that follows; null if the nodes run an earlier release.
-        recoding: Option<Recoding>,
+        /// The re-encoding that follows.
+        recoding: Recoding,
     },
 }
 
@@ -174,7 +174,7 @@ impl Redundancy {
 }
 
 impl Output {
-    fn new(plan: &TopologyPlan, recoding: Option<Recoding>, topology: &Topology) -> Self {
+    fn new(plan: &TopologyPlan, recoding: Recoding, topology: &Topology) -> Self {
         let changes = plan.changes.iter().map(|change| PlannedChange {
             change: change.as_str(),
             node: change.node().to_string(),
@@ -213,7 +213,7 @@ impl Output {
     }
 }
 
-fn as_text(plan: &TopologyPlan, recoding: Option<&Recoding>, topology: &Topology) -> String {
+fn as_text(plan: &TopologyPlan, recoding: &Recoding, topology: &Topology) -> String {
     let sections = [
         changes_text(plan, topology),
         moves_text(plan),

@@ -41,7 +41,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
-use tonic::{Code, Request, Status, Streaming};
+use tonic::{Request, Status, Streaming};
 
 /// [`ShardIo`] over the cluster's channels. The owner of the [`Peers`] keeps their addresses
 /// current.
@@ -252,7 +252,7 @@ impl GrpcShards {
         builder: NodeId,
         order: BuildOrder,
         made: &AtomicU64,
-    ) -> Result<Built, BuildError> {
+    ) -> Result<Built, ShardError> {
         let shard = ShardId { stripe: order.pack.stripe.id, index: order.index };
         let at = At { node: builder, shard };
         let expected = order.pack.stripe.shards.get(usize::from(order.index)).map(|shard| shard.hash);
@@ -263,15 +263,8 @@ impl GrpcShards {
         let limit_ms = piece_ms(order.pack.stripe.shard_len).max(FRAME_MS) + FRAME_MS + SHARD_STALL_MS;
         let asked = client.build(BuildRequest::from(order));
         let asked = tokio::time::timeout(Duration::from_millis(limit_ms), asked).await;
-        let parts = match asked {
-            Ok(Err(status)) if status.code() == Code::Unimplemented => return Err(BuildError::Unknown),
-            Ok(parts) => parts.map_err(|status| at.error(ApiError::from_status(status)))?,
-            Err(_) => {
-                return Err(at
-                    .error(ApiError::Unreachable("the rebuild did not start in time".into()))
-                    .into());
-            }
-        };
+        let late = |_| at.error(ApiError::Unreachable("the rebuild did not start in time".into()));
+        let parts = asked.map_err(late)?.map_err(|status| at.error(ApiError::from_status(status)))?;
         let mut parts = parts.into_inner();
         loop {
             let next = call.within(limit_ms, parts.message()).await?;
@@ -280,25 +273,14 @@ impl GrpcShards {
                 Some(build_reply::Part::Built(built)) => {
                     let built = Built::try_from(built).map_err(|e| at.corrupt(format!("its answer: {e}")))?;
                     if Some(built.hash) != expected {
-                        return Err(at.corrupt("the rebuilt shard has the wrong hash").into());
+                        return Err(at.corrupt("the rebuilt shard has the wrong hash"));
                     }
                     return Ok(built);
                 }
-                None => return Err(at.corrupt("the answer ended too early").into()),
+                None => return Err(at.corrupt("the answer ended too early")),
             }
         }
     }
-}
-
-/// Why a shard was not rebuilt.
-#[derive(Debug, thiserror::Error)]
-pub enum BuildError {
-    /// The node runs an older release without the `Build` RPC.
-    #[error("the node's release does not support rebuilding shards")]
-    Unknown,
-    /// The node or a source failed.
-    #[error(transparent)]
-    Failed(#[from] ShardError),
 }
 
 /// Timeout for one piece of a partial parity sum. A piece shows no progress until it is complete,

@@ -1,6 +1,6 @@
 //! Tests of shard transfers over real TLS and HTTP/2, with correct and faulty nodes.
 
-use super::{BuildError, GrpcShards, Progress};
+use super::{GrpcShards, Progress};
 use crate::peers::Peers;
 use crate::status::ApiError;
 use crate::testing::{Behaviour, Served, Store, World};
@@ -19,7 +19,6 @@ use farshore_core::testing::MemoryNet;
 use futures_util::StreamExt;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::Instant;
@@ -175,10 +174,6 @@ async fn a_node_of_an_older_release_is_known_by_its_answer() {
     let order =
         BuildOrder { pack, index: 1, sums: vec![RegionSum { region, terms: vec![term], relay: None }] };
     assert_eq!(BuildOrder::try_from(BuildRequest::from(order.clone())).unwrap(), order);
-    assert!(matches!(
-        f.shards.build(f.node, order.clone(), &AtomicU64::new(0)).await,
-        Err(BuildError::Unknown)
-    ));
 
     // An order without sources is valid: the node may already have the shard.
     let none = BuildOrder { sums: Vec::new(), ..order.clone() };

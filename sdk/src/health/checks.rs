@@ -12,7 +12,6 @@ use crate::text::{count, period, span};
 use farshore_client::api::{ClusterStatus, NodeStatus, StatusDetails};
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::id::NodeId;
-use farshore_core::level::LEVEL_OPERATIONS;
 use farshore_core::limits::{CLOCK_JUMP_REPORTED_MS, FLAP_WINDOW_MS, FLAPS_TOLERATED, SLOW_FACTOR};
 use farshore_core::topology::NodeState;
 use farshore_core::units::{Bytes, total};
@@ -186,7 +185,6 @@ fn check_observed(status: &ClusterStatus, details: &StatusDetails, node: &NodeSt
     let id = node.node.id;
     let was_asked = status.leader == Some(status.answering)
         && !status.stale
-        && node.feature_level >= LEVEL_OPERATIONS
         && !details.facts.is_empty();
     let has_answered =
         node.heard || details.facts.contains_key(&id) || details.store_errors.contains_key(&id);

@@ -178,10 +178,6 @@ impl CatalogueApi for ExportedCatalogue {
         Ok(PackPage { packs, next: page.next.map(|next| numbered(next, history)).or(next_history) })
     }
 
-    fn feature_level(&self) -> u32 {
-        self.view.level()
-    }
-
     async fn create_repository(&self, _: RepoRecord) -> Result<RepoRecord> {
         needs_cluster()
     }

@@ -1,6 +1,8 @@
 //! The life of a cluster in one process, from started nodes to stopped ones. `up`, `Embedded` and the
 //! simulator's scripted tests all run this.
 
+use farshore_core::level::LEVEL_FLOOR;
+use tokio::time::Instant;
 use crate::error::{Error, Result};
 use crate::provision::directory::POLL;
 use farshore_client::Client;
@@ -73,8 +75,7 @@ impl<'a, L: Launcher> Lifecycle<'a, L> {
 }
 
 /// Waits for a quorum, however long the stores are away, and with `awaits_returning` briefly for those that
-/// were down. Then waits for the feature level of the nodes, which a new cluster commits after they have
-/// joined. Until then it refuses most settings, and gives repositories an old format.
+/// were down. Then waits until a new or an old cluster has reached the feature level at which it takes changes.
 pub async fn settle<L: Launcher>(
     supervisor: &Supervisor<L>,
     awaits_returning: bool,
@@ -86,32 +87,12 @@ pub async fn settle<L: Launcher>(
         Some((status.nodes.iter().map(|known| (known.node.clone(), known.heard)).collect(), (client, status)))
     };
     let (client, mut status) = supervisor.settle(awaits_returning, ask).await;
-    // A cluster that stays below its level can still restore.
-    if let Some(level) = pending_level(supervisor, &status)
-        && await_level(&client, level).await.is_ok()
-    {
-        status.feature_level = level;
+    // A cluster that stays below it can still restore.
+    let deadline = Instant::now() + LEVEL_WAIT;
+    while status.feature_level < LEVEL_FLOOR && Instant::now() < deadline {
+        tokio::time::sleep(POLL).await;
+        status.feature_level = client.status().await.map_or(0, |now| now.feature_level);
     }
     (client, status)
 }
 
-/// The level that the leader is about to commit. A node that has never joined holds the cluster back.
-fn pending_level<L: Launcher>(supervisor: &Supervisor<L>, status: &ClusterStatus) -> Option<u32> {
-    let has_joined = |id| status.nodes.iter().any(|known| known.node.id == id);
-    if !supervisor.nodes().iter().all(|node| has_joined(node.launcher.id())) {
-        return None;
-    }
-    let counting = status.nodes.iter().filter(|known| known.node.state.counts());
-    counting.map(|known| known.feature_level).min().filter(|level| *level > status.feature_level)
-}
-
-/// Waits a limited time until the cluster has reached a feature level.
-pub(crate) async fn await_level(client: &Client, level: u32) -> Result<()> {
-    let levelled = async {
-        while client.status().await.is_ok_and(|status| status.feature_level < level) {
-            tokio::time::sleep(POLL).await;
-        }
-    };
-    let late = |_| Error::failure(format!("the cluster has not reached feature level {level} yet"));
-    tokio::time::timeout(LEVEL_WAIT, levelled).await.map_err(late)
-}

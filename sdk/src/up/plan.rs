@@ -35,7 +35,7 @@ pub async fn apply(
             warn_of_absence(member);
         }
     }
-    refuse_used(dir, &added, is_new, state.machine.as_deref()).await?;
+    refuse_used(&added, is_new, state.machine.as_deref()).await?;
     let is_only = is_new && added.len() == 1;
     for (label, store) in added.iter().cloned() {
         state.add(label, store, Vec::new(), is_only)?;
@@ -104,7 +104,6 @@ async fn warn_of_missing_options(state: &State, added: &[(Region, Store)]) {
 }
 
 async fn refuse_used(
-    dir: &Path,
     added: &[(Region, Store)],
     is_new: bool,
     machine: Option<&str>,

@@ -14,7 +14,6 @@ use farshore_client::Client;
 use farshore_client::api::ClusterStatus;
 use farshore_core::host::real::{LocalNet, OsEntropy};
 use farshore_core::id::NodeId;
-use farshore_core::level::FEATURE_LEVEL;
 use farshore_core::topology::{Name, NodeRecord};
 use farshore_node::cohort::{self, Cohort, Launcher};
 use farshore_node::disk::provider::Provider;
@@ -98,11 +97,6 @@ pub async fn wait_until_ready(
     }
     directory::write_env(dir, "export FARSHORE_REPOSITORY=\"${FARSHORE_REPOSITORY:-main}\"\n")?;
     Ok((client, status))
-}
-
-/// Waits until the cluster has this release's feature level, which decides the format of a new repository.
-pub async fn await_level(client: &Client) -> Result<(), Error> {
-    lifecycle::await_level(client, FEATURE_LEVEL).await
 }
 
 /// Ends the nodes of a region without a shutdown, and returns how many it has.

@@ -482,10 +482,6 @@ impl CatalogueApi for Recorder {
         self.api.detailed_status().await
     }
 
-    fn feature_level(&self) -> u32 {
-        self.api.feature_level()
-    }
-
     fn elsewhere(&self) -> Option<Arc<dyn CatalogueApi>> {
         Some(self.history.wrap(self.api.elsewhere()?, self.client))
     }

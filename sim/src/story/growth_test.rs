@@ -57,7 +57,7 @@ async fn re_encoding_that_only_saves_space_is_predicted_and_waits_for_a_request_
     let client = site.agent.client().clone();
     let like = client.topology().await.unwrap().nodes.remove(0);
     let new = NodeRecord { id: farshore_core::id::NodeId(1), region: "new/x".parse().unwrap(), ..like };
-    let plan = client.operator().unwrap().plan_recoding(&[], &[new]).await.unwrap().unwrap();
+    let plan = client.operator().unwrap().plan_recoding(&[], &[new]).await.unwrap();
     let predicted = plan.on_request.unwrap().traffic_bytes;
     assert_eq!(plan.automatic.unwrap().packs, 0);
 

@@ -41,7 +41,7 @@ pub(super) async fn run(text: &str, dir: &Path, args: &InvitationArgs, global: &
     );
     if same.is_empty() {
         let recoding = growth::predict(client, &[], &[hypothetical_node(0, new.region.as_str())?]).await?;
-        growth::describe_recoding(recoding.as_ref()).iter().for_each(|line| println!("{line}"));
+        growth::describe_recoding(&recoding).iter().for_each(|line| println!("{line}"));
     }
     if has_sheet {
         println!("{VOIDS_SHEET}");

@@ -23,8 +23,8 @@ use farshore_core::topology::Name;
 use farshore_sdk::home::{self, Defaults};
 use farshore_sdk::local_cluster::keys::still_refusing;
 use farshore_sdk::on_demand::{self, Settings};
+use farshore_sdk::up::note;
 use farshore_sdk::up::state::State;
-use farshore_sdk::up::{note, supervisor};
 use farshore_sdk::{files, local_cluster, spawn};
 use recover::Approval;
 use schemars::JsonSchema;
@@ -170,7 +170,7 @@ pub async fn run(mut args: SetupArgs, flags: &MachinesArgs, global: &Global) -> 
         }
         if has_new_store {
             let recoding = growth::predict(&client, &[], &[]).await?;
-            growth::describe_recoding(recoding.as_ref()).iter().for_each(|line| print_info(global, line));
+            growth::describe_recoding(&recoding).iter().for_each(|line| print_info(global, line));
         }
         let next = match (is_created, has_stores) {
             (true, true) => "backup PATH",
@@ -303,7 +303,6 @@ async fn create_if_missing(
         global.password = Some(prompt::new_passphrase().await.map_err(again)?);
     }
     let secret = secret.map_or_else(|| secret::for_new_repository(global).map_err(again), Ok)?;
-    supervisor::await_level(client).await.map_err(again)?;
     let policy = client.create(name, secret, CreateOptions::default()).await?.policy();
     let scheme = client.scheme_for(&policy).await?;
     let survives = match (policy.providers, policy.regions) {

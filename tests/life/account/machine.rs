@@ -56,7 +56,6 @@ fn exclude(name: Option<&str>) -> Vec<Exclude> {
 impl Machine {
     pub async fn new() -> Self {
         let cluster = Planter::new(1 << 20).await.cluster;
-        cluster.upgrade();
         let clock = Arc::new(Clock::default());
         let client =
             Client::from_parts(Host { clock: clock.clone(), ..host() }, cluster.clone(), cluster.clone());
@@ -170,7 +169,7 @@ impl Machine {
 
     /// What the leader does, which sees only labels.
     pub fn apply_policy(&self, policy: &str) {
-        let dates = self.cluster.given_dates().unwrap();
+        let dates = self.cluster.given_dates();
         let mut state = self.cluster.state();
         let candidates = state.snapshots.values().map(|row| Candidate {
             id: row.id,

@@ -1,7 +1,6 @@
 //! Makes a client a machine of the fleet.
 
 use super::super::Client;
-use super::super::members::has_members;
 use super::change::{Destination, Target};
 use super::settings::{Setting, Settings};
 use crate::error::{Error, Result};
@@ -9,22 +8,18 @@ use crate::list::records;
 use crate::transport::access::KnownClient;
 use farshore_core::catalogue::Role;
 use farshore_core::id::RepoId;
-use farshore_core::limits::{CLIENTS_FORMER_MAX, CLIENTS_MAX, CLIENTS_RESERVED, MACHINES_MAX};
+use farshore_core::limits::{CLIENTS_MAX, CLIENTS_RESERVED, MACHINES_MAX};
 use farshore_core::topology::Name;
 
 /// Refuses `new` further machines if the cluster has no place for them, or cannot give them the fleet's settings.
 pub async fn check_room(client: &Client, clients: &[KnownClient], new: usize) -> Result<()> {
     let is_machine = |known: &&KnownClient| known.names.values().any(|repo| repo == known.name.as_str());
     let machines = clients.iter().filter(is_machine).count();
-    let (limit, advice) = match has_members(client).await? {
-        true => (CLIENTS_MAX, ""),
-        false => (CLIENTS_FORMER_MAX, ", or upgrade all nodes"),
-    };
-    let limit = limit - CLIENTS_RESERVED;
+    let limit = CLIENTS_MAX - CLIENTS_RESERVED;
     let full = |limit: usize, what: &str, present: usize| {
         Err(Error::Invalid(format!(
             "this cluster takes {limit} {what} and has {present}, so {new} more cannot join and nothing was \
-             changed; offboard those that are gone{advice}"
+             changed; offboard those that are gone"
         )))
     };
     match new {

@@ -5,14 +5,12 @@
 #![expect(missing_docs, reason = "the names say it")]
 
 use super::super::Client;
-use super::super::members::has_members;
 use super::settings::{self, Setting, Settings};
 use super::{Fleet, Machine, repo_bytes};
 use crate::error::{Error, Result};
-use farshore_core::catalogue::{LockMode, Quota, Refusal, RepoChange};
+use farshore_core::catalogue::{LockMode, Quota, RepoChange};
 use farshore_core::erasure::Scheme;
 use farshore_core::id::RepoId;
-use farshore_core::level::LEVEL_MEMBERS;
 use farshore_core::policy::{Policy, widest_default};
 use farshore_core::topology::Name;
 use farshore_proto::wire;
@@ -88,10 +86,6 @@ impl Target {
 impl Change {
     /// Changes nothing.
     pub async fn plan(self, client: &Client) -> Result<Plan> {
-        if !has_members(client).await? {
-            let refusal = Refusal::LevelNeeded(LEVEL_MEMBERS, client.catalogue().feature_level());
-            return Err(Error::Invalid(refusal.to_string()));
-        }
         let target = Target::of(client, &self.settings).await?;
         let fleet = Fleet::without_jobs(client).await?;
         let mut plan = Plan { target, ..self.choose(&fleet.settings, &fleet)? };

@@ -10,7 +10,6 @@ pub mod settings;
 mod tests;
 
 use super::Client;
-use super::members::has_members;
 use crate::error::{Error, Result};
 use crate::transport::jobs::KnownJob;
 use bytes::Bytes;
@@ -71,7 +70,7 @@ impl Fleet {
 
     pub async fn without_jobs(client: &Client) -> Result<Self> {
         let mut fleet = Fleet::default();
-        let mut next = has_members(client).await?.then(wire::ListMachinesRequest::default);
+        let mut next = Some(wire::ListMachinesRequest::default());
         while let Some(request) = next {
             let page = client.operator()?.machines(request.clone()).await?;
             next = fleet.add_page(&request, page).map_err(|why| Error::Protocol(why.to_string()))?;

@@ -1,6 +1,5 @@
 //! What a machine tells its operator about a job: a few words that nodes can read, and sealed details.
 
-use super::super::members::has_members;
 use super::super::{Access, Client, Repository};
 use super::{Reported, repo_bytes};
 use crate::crypto::{open_blob, seal_blob};
@@ -38,9 +37,6 @@ pub async fn report(
     reported: Reported,
     details: Vec<u8>,
 ) -> Result<()> {
-    if !has_members(client).await? {
-        return Ok(());
-    }
     let mut request = wire::ReportFindingsRequest::default();
     let findings = request.findings.insert(Default::default());
     findings.repo = repo_bytes(repo);
@@ -53,9 +49,6 @@ pub async fn report(
 
 /// The JSON that a job's machine has last sealed, if it has.
 pub async fn read_details(repository: &Repository, job: &Name) -> Result<Option<Vec<u8>>> {
-    if !has_members(repository.client()).await? {
-        return Ok(None);
-    }
     let request = wire::GetJobDetailsRequest { repo: repo_bytes(repository.id()), job: job.to_string() };
     let sealed = repository.client().operator()?.job_details(request).await?;
     if sealed.is_empty() {

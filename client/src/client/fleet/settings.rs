@@ -2,7 +2,6 @@
 #![expect(missing_docs, reason = "the names say it")]
 
 use super::super::Client;
-use super::super::members::has_members;
 use crate::error::{Error, Result};
 use farshore_core::catalogue::command::FLEET_PREFIX;
 use farshore_core::catalogue::{RepoLock, Role};
@@ -62,9 +61,6 @@ impl Default for Settings {
 impl Settings {
     /// Those of the fleet.
     pub async fn load(client: &Client) -> Result<Self> {
-        if !has_members(client).await? {
-            return Ok(Settings::default());
-        }
         let request = wire::ListMachinesRequest { only_settings: true, ..Default::default() };
         let entries = client.operator()?.machines(request).await?.settings;
         Self::of_entries(&entries).map_err(|why| Error::Protocol(why.to_string()))

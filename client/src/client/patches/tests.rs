@@ -422,9 +422,7 @@ async fn a_patch_that_gives_other_bytes_is_damage() {
 
 #[tokio::test]
 async fn a_backup_turns_patches_on_and_they_stay_on() {
-    let planter = Planter::new(1 << 16).await;
-    planter.cluster.upgrade();
-    let first = planter.repository().await;
+    let first = Planter::new(1 << 16).await.repository().await;
     let config = RepoConfig { has_patches: false, bundle_bytes: 0, ..RepoConfig::default() };
     let old = first.client().create_repository_as("old", first.policy(), "x", KdfParams::CHEAPEST, config);
     let old = old.await.unwrap();

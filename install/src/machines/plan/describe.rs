@@ -89,7 +89,7 @@ impl Plan {
             let capacity = new.capacity;
             added.push(NodeRecord { zone, capacity, ..hypothetical_node(at, new.label.as_str())? });
         }
-        let mut lines = growth::describe_recoding(growth::predict(client, &changes, &added).await?.as_ref());
+        let mut lines = growth::describe_recoding(&growth::predict(client, &changes, &added).await?);
         if !changes.is_empty() {
             let moves = client.operator()?.plan(&changes, true, &added).await?;
             let cost = Some(moves.price_micros)

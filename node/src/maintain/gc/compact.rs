@@ -24,7 +24,6 @@ use farshore_core::erasure::Scheme;
 use farshore_core::health::ReadPenalty;
 use farshore_core::host::random;
 use farshore_core::id::{ChunkId, NodeId, PackNo, RepoId};
-use farshore_core::level::LEVEL_MEMBERS;
 use farshore_core::limits::{
     COMMIT_CHUNKS, COMPACTIONS_IN_FLIGHT_MAX, COMPACTIONS_PER_ROUND, GARBAGE_PACKS_MAX, PACK_BYTES_DEFAULT,
     PACK_BYTES_MAX,
@@ -135,13 +134,12 @@ impl Compactor<'_> {
     }
 
     /// The nodes that may copy chunks. Those on the leader's own machine would share its line and its memory.
-    fn workers<'n>(&self, level: u32, nodes: &'n [NodeRecord]) -> Vec<&'n NodeRecord> {
+    fn workers<'n>(&self, nodes: &'n [NodeRecord]) -> Vec<&'n NodeRecord> {
         let own = &self.ctx.own;
         let host = |node: &NodeRecord| node.addr.rsplit_once(':').map(|(host, _)| host.to_owned());
         let may_help = |node: &NodeRecord| {
             let is_beside = self.ctx.timing.wait_for_export && host(node) == host(own);
-            level >= LEVEL_MEMBERS
-                && node.takes_shards()
+            node.takes_shards()
                 && self.ctx.peer_health.readable(node.id)
                 && !is_beside
         };
@@ -151,7 +149,7 @@ impl Compactor<'_> {
     }
 
     fn at_once(&self, view: &View) -> Result<usize, WorkFailed> {
-        let workers = self.workers(view.level(), &view.nodes()?).len();
+        let workers = self.workers(&view.nodes()?).len();
         Ok(compactions_at_once(workers, self.repairs.get().running > 0))
     }
 
@@ -165,7 +163,7 @@ impl Compactor<'_> {
             tracing::debug!(%repo, "compaction postponed until unreachable nodes return");
             return Ok(None);
         }
-        let Ok(scheme) = policy::compile_at(view.level(), &policy, &nodes) else {
+        let Ok(scheme) = policy::compile(&policy, &nodes) else {
             tracing::debug!(%repo, "compaction postponed until the nodes allow the policy");
             return Ok(None);
         };
@@ -237,7 +235,7 @@ impl Compactor<'_> {
 
     /// The node for which the order costs least, and its traffic. The leader has other work, so it comes last.
     fn choose_worker(&self, running: &Running, now: &Situation, order: &Order) -> Option<(NodeId, Traffic)> {
-        let Situation { view, nodes, upkeep, .. } = now;
+        let Situation { nodes, upkeep, .. } = now;
         let leader = self.ctx.own.id;
         let packs =
             Vec::from_iter(order.sources.iter().map(|(pack, chunks)| (pack, bytes_of(chunks) as u64)));
@@ -248,7 +246,7 @@ impl Compactor<'_> {
             let (jobs, turn) = running.load(node);
             (jobs, node == leader, turn)
         };
-        let (worker, links) = cheapest(&self.workers(view.level(), nodes), upkeep, links_from, load)?;
+        let (worker, links) = cheapest(&self.workers(nodes), upkeep, links_from, load)?;
         // Each target writes one shard, so the leader's rate budget stands for theirs.
         Some((
             worker.id,

@@ -6,7 +6,7 @@ use crate::catalogue::{CatalogueError, PackUse, PolicySource, RepoUse, View};
 use farshore_core::erasure::Scheme;
 use farshore_core::id::{PackNo, RepoId};
 use farshore_core::limits::{PACK_BYTES_MAX, PAGE_ROWS_MAX};
-use farshore_core::policy::{Policy, can_place, compile_at};
+use farshore_core::policy::{Policy, can_place, compile};
 use farshore_core::topology::{NodeRecord, NodeState};
 use farshore_core::units::Bytes;
 use std::collections::BTreeMap;
@@ -83,7 +83,7 @@ fn possible_scheme(
 ) -> Result<Option<Scheme>, CatalogueError> {
     let mut nodes = view.nodes()?;
     let is_draining = nodes.iter().any(|node| node.state == NodeState::Draining);
-    let scheme = compile_at(view.level(), policy, &nodes).ok();
+    let scheme = compile(policy, &nodes).ok();
     nodes.retain(|node| node.takes_shards() && free.get(&node.id).is_some_and(|free| *free >= needed));
     Ok(scheme.filter(|scheme| !is_draining && can_place(*scheme, &nodes)))
 }
@@ -105,7 +105,7 @@ pub(crate) fn usual_scheme(
     Ok(match (view.policy_source(repo)?, view.recoding(repo)?) {
         (Some(PolicySource::Default { regions, .. }), _) if policy.names_domains() => {
             nodes.retain(|node| regions.contains(&node.region));
-            compile_at(view.level(), policy, &nodes).ok()
+            compile(policy, &nodes).ok()
         }
         (_, Some(recoding)) => Some(recoding.scheme),
         _ => view.packs(repo, PackNo(0), 1)?.rows.pop().map(|oldest| oldest.stripe.scheme),

@@ -7,10 +7,9 @@ use crate::worker::WorkFailed;
 use farshore_core::catalogue::Command;
 use farshore_core::erasure::Scheme;
 use farshore_core::id::{NodeId, PackNo, RepoId};
-use farshore_core::level::LEVEL_OPERATIONS;
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::policy::compile::regions_needed;
-use farshore_core::policy::{Policy, adapted_default, compile_at, member_regions};
+use farshore_core::policy::{Policy, adapted_default, compile, member_regions};
 use farshore_core::topology::{NodeRecord, Region};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -38,7 +37,7 @@ impl DefaultPolicies {
             let audited = view.audit_head()?.seq;
             let may_be_too_wide = view.counts().under_target > 0
                 && self.planned.is_none_or(|at| at.elapsed() >= DEGRADED_CHECK_EVERY);
-            if view.level() < LEVEL_OPERATIONS || (audited == self.settled_at && !may_be_too_wide) {
+            if audited == self.settled_at && !may_be_too_wide {
                 break;
             }
             self.planned = Some(Instant::now());
@@ -99,7 +98,7 @@ impl<'a> Adapter<'a> {
         };
         let target = self.targets.entry((initial, current)).or_insert_with(|| {
             let policy = adapted_default(initial, current, self.nodes, &self.leaving);
-            Some((policy, compile_at(self.view.level(), &policy, self.nodes).ok()?))
+            Some((policy, compile(&policy, self.nodes).ok()?))
         });
         let Some((policy, scheme)) = *target else { return Ok(None) };
         let is_due = policy != current

@@ -2,11 +2,12 @@
 //! truncates the Raft log. On the leader it also runs the failure detector and proposes its
 //! decisions.
 
+use farshore_core::level::LEVEL_FLOOR;
 use crate::catalogue::{CatalogueError, View};
 use crate::maintain::context::NodeContext;
 use crate::maintain::membership::default_policy::DefaultPolicies;
 use crate::maintain::membership::failure_detector::{FailureDetector, Known, Load};
-use crate::maintain::membership::feature_level::{grant_admins, raise_feature_level};
+use crate::maintain::membership::feature_level::{grant_admins, lift_silent_nodes, raise_feature_level};
 use crate::maintain::membership::retire::{finish_migrations, retire_drained};
 use crate::maintain::membership::slow_nodes::{Latency, RoundTrips, TimerDelays};
 use crate::maintain::membership::store_poll::StorePoll;
@@ -218,13 +219,16 @@ impl HeartbeatWorker {
                 tracing::warn!(%refusal, "membership change refused");
             }
         }
-        retire_drained(&self.ctx, view, &intent).await?;
-        finish_migrations(&self.ctx, view, &intent).await?;
+        lift_silent_nodes(&self.ctx, &self.health).await?;
         raise_feature_level(&self.ctx).await?;
-        grant_admins(&self.ctx).await?;
-        self.policies.follow_topology(&self.ctx).await?;
-        keep_time(&self.ctx).await?;
-        record_grace(&self.ctx, &self.health, now).await?;
+        if self.ctx.view()?.level() >= LEVEL_FLOOR {
+            grant_admins(&self.ctx).await?;
+            retire_drained(&self.ctx, view, &intent).await?;
+            finish_migrations(&self.ctx, view, &intent).await?;
+            self.policies.follow_topology(&self.ctx).await?;
+            keep_time(&self.ctx).await?;
+            record_grace(&self.ctx, &self.health, now).await?;
+        }
         // Adds replicas for joining nodes and replaces lost voters, one step per heartbeat.
         match self.ctx.consensus.reconcile(&self.ctx.view()?.nodes()?).await {
             Ok(_) | Err(MembershipError::Later(_)) => Ok(()),

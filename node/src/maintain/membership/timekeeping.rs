@@ -4,7 +4,6 @@ use crate::maintain::context::NodeContext;
 use crate::maintain::membership::failure_detector::FailureDetector;
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::Command;
-use farshore_core::level::LEVEL_OPERATIONS;
 use farshore_core::limits::CLOCK_TICK_MS;
 use tokio::time::Instant;
 
@@ -15,9 +14,6 @@ const SKEW_MS: u64 = 60_000;
 pub(super) async fn keep_time(ctx: &NodeContext) -> Result<(), WorkFailed> {
     let view = ctx.view()?;
     let consensus = &ctx.consensus;
-    if view.level() < LEVEL_OPERATIONS {
-        return Ok(());
-    }
     let time_ms = view.time_ms();
     let witnessed_ms = view.witnessed_ms()?;
     // A clock that is behind even witnessed time is itself wrong.
@@ -38,8 +34,7 @@ pub(super) async fn record_grace(
     now: Instant,
 ) -> Result<(), WorkFailed> {
     let view = ctx.view()?;
-    if view.level() >= LEVEL_OPERATIONS
-        && let Some(used_ms) = health.grace_to_record(&view.nodes()?, &view.grace_used_ms()?, now)
+    if let Some(used_ms) = health.grace_to_record(&view.nodes()?, &view.grace_used_ms()?, now)
     {
         ctx.consensus.propose_leading(Command::RecordGrace { used_ms }).await?;
     }

@@ -10,13 +10,13 @@ use crate::maintain::read_back::read_back_all;
 use crate::plan::Rebuild;
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::{Command, Condemned, Orphan, PackRecord, StripeRecord, Upkeep};
-use farshore_core::gather::{BuildOrder, gather_shard, plan_sums};
+use farshore_core::gather::{BuildOrder, plan_sums};
 use farshore_core::id::{NodeId, ShardId};
 use farshore_core::mutant::{Mutant, mutant};
-use farshore_core::peer::{ShardError, ShardPut};
-use farshore_core::shard::{PackInfo, ShardRange};
+use farshore_core::peer::ShardError;
+use farshore_core::shard::ShardRange;
 use farshore_core::topology::Region;
-use farshore_proto::shard_client::{BuildError, GrpcShards};
+use farshore_proto::shard_client::GrpcShards;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 
@@ -152,20 +152,9 @@ async fn build(
     made: &AtomicU64,
 ) -> Result<Moved, WorkFailed> {
     let (order, to, singly) = order(ctx, pack, task)?;
-    match orders.build(task.to, order, made).await {
-        Ok(built) => {
-            let singly = if built.kept { 0 } else { singly };
-            Ok(Moved { to, crossed: built.crossed, singly, liars: built.liars, kept: built.kept })
-        }
-        Err(BuildError::Failed(error)) => Err(error.into()),
-        // The target runs an older release without the `Build` call. This traffic is not counted.
-        Err(BuildError::Unknown) => {
-            let shard = rebuild_locally(ctx, pack, task).await?;
-            let receipt = ctx.shards.put(task.to, shard).await?;
-            debug_assert_eq!(receipt.node, task.to);
-            Ok(Moved { to, crossed: BTreeMap::new(), singly: 0, liars: Vec::new(), kept: false })
-        }
-    }
+    let built = orders.build(task.to, order, made).await?;
+    let singly = if built.kept { 0 } else { singly };
+    Ok(Moved { to, crossed: built.crossed, singly, liars: built.liars, kept: built.kept })
 }
 
 /// Returns the build order, the target's region, and the cross-region bytes of naive repair. Nodes
@@ -219,52 +208,6 @@ fn cheapest(holders: &[Holder], want: u8, k: usize, upkeep: &Upkeep) -> Vec<Hold
         holders.truncate(k);
     }
     holders
-}
-
-/// Rebuilds the shard on this node and checks its hash, for targets that cannot rebuild.
-async fn rebuild_locally(
-    ctx: &NodeContext,
-    pack: &PackRecord,
-    task: &Rebuild,
-) -> Result<ShardPut, WorkFailed> {
-    let nearest = distance(ctx, task)?;
-    let gathered =
-        gather_shard(ctx.shards.as_ref(), &pack.stripe, pack.repo, task.index, &nearest, &ctx.peer_health)
-            .await?;
-    for (index, node, error) in &gathered.bad {
-        // The holder has seen the error too, and will recheck and report the shard.
-        tracing::warn!(pack = pack.no.0, index, %node, %error, "shard not usable for a rebuild");
-    }
-    let record = pack.stripe.shards.get(usize::from(task.index));
-    let record = record.ok_or_else(|| WorkFailed("the stripe has no such shard".into()))?;
-    let cluster = ctx.cluster;
-    let repo = pack.repo;
-    let scheme = pack.stripe.scheme;
-    let info = PackInfo { cluster, repo, pack: pack.id, pack_len: pack.len, scheme };
-    if info.stripe() != pack.stripe.id {
-        return Err(WorkFailed("the stripe uses an encoding that this node does not support".into()));
-    }
-    Ok(ShardPut { header: info.header(task.index, record.hash), payload: gathered.bytes, session: None })
-}
-
-/// Ranks sources by read cost: this node, then its region, then other regions.
-fn distance(
-    ctx: &NodeContext,
-    task: &Rebuild,
-) -> Result<impl Fn(NodeId) -> u64 + Send + Sync + use<>, WorkFailed> {
-    let view = ctx.view()?;
-    let mut near = Vec::new();
-    for (_, node) in &task.from_holders {
-        if view.node(*node)?.is_some_and(|n| n.region == ctx.own.region) {
-            near.push(*node);
-        }
-    }
-    let own = ctx.own.id;
-    Ok(move |node| match node {
-        _ if node == own => 0,
-        _ if near.contains(&node) => 1,
-        _ => 2,
-    })
 }
 
 #[cfg(test)]

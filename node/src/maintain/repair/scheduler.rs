@@ -16,7 +16,6 @@ use crate::worker::{Pace, WorkFailed, Worker};
 use async_trait::async_trait;
 use farshore_core::catalogue::Command;
 use farshore_core::id::{NodeId, PackNo};
-use farshore_core::level::LEVEL_MIGRATE;
 use farshore_core::limits::{REBUILDS_QUEUED_MAX, REPAIR_REPLAN_MS};
 use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::topology::Region;
@@ -315,11 +314,7 @@ impl RepairScheduler {
         let view = self.ctx.view()?;
         self.gate.set_limits(view.upkeep()?);
         let targets = view.nodes()?.iter().filter(|node| node.takes_shards()).count();
-        let concurrency = rebuilds_at_once(targets, view.level());
-        if view.level() < LEVEL_MIGRATE {
-            // The leader may then hold each moved shard in memory.
-            self.moves = MoveWindow::default();
-        }
+        let concurrency = rebuilds_at_once(targets);
         let mut load = RebuildLoad::of(self.busy.values().map(|(task, _)| task));
         self.gate.begin_round();
         while self.running.len() < concurrency + self.moves.size() {

@@ -9,7 +9,6 @@ use crate::worker::{Pace, WorkFailed, Worker};
 use async_trait::async_trait;
 use farshore_core::catalogue::{Command, PackRecord, StripeRead, Subject};
 use farshore_core::id::PackNo;
-use farshore_core::level::LEVEL_MIGRATE;
 use farshore_core::limits::{PAGE_ROWS_MAX, REBUILDS_IN_FLIGHT_MAX, VERIFIED_STRIPES_MAX};
 use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::topology::NodeState;
@@ -142,7 +141,7 @@ impl Worker for MoveVerifier {
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {
         let view = self.ctx.view()?;
-        if self.ctx.leading().is_none() || view.level() < LEVEL_MIGRATE {
+        if self.ctx.leading().is_none() {
             self.short.clear();
             return Ok(Pace::Idle);
         }

@@ -12,7 +12,7 @@ use farshore_core::erasure::Scheme;
 use farshore_core::id::{PackNo, RepoId};
 use farshore_core::limits::{PAGE_ROWS_MAX, TOPOLOGY_CHANGES_MAX};
 use farshore_core::placement::candidates;
-use farshore_core::policy::{Policy, can_place, compile_at};
+use farshore_core::policy::{Policy, can_place, compile};
 use farshore_core::topology::{Change, NodeRecord, Region};
 use farshore_proto::convert::list;
 use farshore_proto::status::ApiError;
@@ -82,7 +82,7 @@ fn targets(view: &View, nodes: &[NodeRecord]) -> Result<BTreeMap<RepoId, Target>
     let after = view.policies_on(nodes)?;
     let mut adapter = Adapter::new(view, nodes)?;
     for ((repo, current), policy) in view.policies()?.into_iter().zip(after.into_values()) {
-        if let Ok(scheme) = compile_at(view.level(), &policy, nodes) {
+        if let Ok(scheme) = compile(&policy, nodes) {
             let usual = usual_scheme(view, repo, &policy, nodes.to_vec())?;
             let is_adapted = adapter.adaptation(repo, current)?.is_some();
             targets.insert(repo, Target { policy, scheme, usual, is_adapted });

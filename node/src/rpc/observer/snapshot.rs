@@ -186,7 +186,7 @@ impl Probe<'_> {
             ProbeShardsRequest { is_sampled, shards: held.iter().copied().map(Into::into).collect() };
         match channel::observer(self.ctx.peers.channel(node.id)?).probe_shards(request).await {
             Ok(reply) => reply.into_inner().missing.into_iter().map(|shard| shard.try_into().ok()).collect(),
-            // It runs an earlier release, so its heartbeats are the only evidence.
+            // It is resyncing its catalogue, so its heartbeats are the only evidence.
             Err(status) if status.code() == Code::Unimplemented => node.state.answers().then(BTreeSet::new),
             Err(_) => None,
         }

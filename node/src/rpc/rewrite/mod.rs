@@ -11,7 +11,6 @@ use crate::maintain::gc::requests::GcRequests;
 use crate::maintain::gc::stronger::{only_space_is_lacking, snapshots_to_keep};
 use farshore_core::catalogue::{Command, Reach, Reply, Revision, Right, SnapshotRecord};
 use farshore_core::id::{RepoId, SessionId, SnapshotId};
-use farshore_core::level::LEVEL_REWRITE;
 use farshore_core::limits::SNAPSHOTS_PER_COMMAND_MAX;
 use farshore_proto::channel;
 use farshore_proto::convert::catalogue::opt_snapshot_id;
@@ -49,7 +48,7 @@ impl RewriteService {
         reply.more = page.next.is_some();
         if let Caller::Client(client) = caller {
             let refusal = view.lacks(&client.parse()?, Right::Govern, Reach::Repo(repo)).map_err(internal)?;
-            reply.may_revise = refusal.is_none() && view.level() >= LEVEL_REWRITE;
+            reply.may_revise = refusal.is_none();
         }
         Ok(reply)
     }

@@ -15,7 +15,6 @@ use farshore_core::catalogue::{
     Act, ActOutcome, Actor, AuditFault, AuditHead, AuditRecord, EventRecord, RepoAct, SomeSnapshots,
 };
 use farshore_core::id::NodeId;
-use farshore_core::level::LEVEL_AUDIT;
 use farshore_core::topology::{Change, Name};
 use farshore_core::units::{Bytes, parse_duration, rfc3339};
 use json::Output;
@@ -93,8 +92,8 @@ fn start_ms(since: &str, now_ms: u64) -> Result<u64, Exit> {
     })
 }
 
-/// Fetches the selected records, the oldest first, and the cluster's feature level.
-async fn fetch(client: &Client, args: &AuditArgs, global: &Global) -> Result<(VecDeque<Listed>, u32), Exit> {
+/// Fetches the selected records, the oldest first.
+async fn fetch(client: &Client, args: &AuditArgs, global: &Global) -> Result<VecDeque<Listed>, Exit> {
     let operator = client.operator()?;
     let limit = args.limit.unwrap_or(if args.since.is_some() { usize::MAX } else { LISTED });
     let head = operator.audit(1, 1).await?;
@@ -125,11 +124,11 @@ async fn fetch(client: &Client, args: &AuditArgs, global: &Global) -> Result<(Ve
             }
         }
     }
-    Ok((shown, head.feature_level))
+    Ok(shown)
 }
 
 async fn list(client: &Client, args: &AuditArgs, global: &Global) -> Result<u8, Exit> {
-    let (records, level) = fetch(client, args, global).await?;
+    let records = fetch(client, args, global).await?;
     if global.json {
         records.iter().for_each(|record| output::json::print(&record.to_json()));
     } else if !records.is_empty() {
@@ -137,9 +136,6 @@ async fn list(client: &Client, args: &AuditArgs, global: &Global) -> Result<u8, 
         let mut table = Table::new([right("SEQ"), left("TIME"), left("BY"), wrapped("ACTION")]);
         records.iter().for_each(|record| table.row(row(record, &topology)));
         println!("{table}");
-    } else if !global.quiet && level < LEVEL_AUDIT {
-        println!("the audit log needs feature level {LEVEL_AUDIT}, and the cluster is at {level}");
-        println!("`farshore cluster status` shows which nodes need an upgrade");
     } else if !global.quiet {
         println!("no records in that period");
     }
