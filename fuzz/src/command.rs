@@ -18,7 +18,7 @@ use farshore_core::topology::{NodeRecord, NodeState};
 use farshore_core::units::parse_duration;
 use farshore_install::node::addresses::parse_node;
 use farshore_install::ssh::is_valid_machine;
-use farshore_jobs::agent::config::Config;
+use farshore_jobs::agent::config::ConfigFile;
 use farshore_jobs::agent::due::{Due, Plan};
 use farshore_jobs::agent::publish::Details;
 use farshore_jobs::agent::state::Memory;
@@ -115,8 +115,8 @@ fn settings(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(text) else { return };
     match which % 3 {
         0 => drop((
-            Config::parse(text),
-            Record::decode(text.as_bytes()).map(|record| Config::parse(&record.jobs)),
+            ConfigFile::parse(text),
+            Record::decode(text.as_bytes()).map(|record| ConfigFile::parse(&record.jobs)),
             has_description(text.as_bytes()),
             hosts::parse(text),
             serde_json::from_str::<Details>(text),

@@ -97,7 +97,7 @@ impl JobView {
         let has_agent = state::is_claimed(&config.state);
         let overdue = next_ms
             .filter(|at| !has_agent && record.waits_for.is_none() && now.saturating_sub(*at) > OVERDUE_MS);
-        let mut results = config.state_of(job).results_in(&record);
+        let mut results = record.results.clone();
         let subject = subject(job, &global);
         if record.memory.running && !has_agent {
             results.note_killed();

@@ -67,34 +67,6 @@ pub struct ConfigFile {
     pub jobs: Vec<Job>,
 }
 
-/// The keys of a configuration file that running its jobs needs. It is a released type, so it
-/// cannot gain fields.
-#[derive(serde::Deserialize, Clone, Debug)]
-#[serde(from = "ConfigFile")]
-pub struct Config {
-    /// The client profile.
-    pub profile: Option<PathBuf>,
-    /// The default repository.
-    pub repository: Option<String>,
-    /// File with the repository's password.
-    pub password_file: Option<PathBuf>,
-    /// A key file to use instead of a password.
-    pub key_file: Option<PathBuf>,
-    /// The state directory.
-    pub state: PathBuf,
-    /// How many jobs may run at the same time.
-    pub at_once: usize,
-    /// The jobs.
-    pub jobs: Vec<Job>,
-}
-
-impl From<ConfigFile> for Config {
-    fn from(file: ConfigFile) -> Self {
-        let ConfigFile { profile, repository, password_file, key_file, state, at_once, jobs, .. } = file;
-        Config { profile, repository, password_file, key_file, state, at_once, jobs }
-    }
-}
-
 fn notify_after() -> Duration {
     DEFAULT_HOLD
 }
@@ -321,12 +293,6 @@ fn some_duration<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>,
     duration(from).map(Some)
 }
 
-impl Config {
-    pub fn parse(text: &str) -> Result<Self, String> {
-        ConfigFile::parse(text).map(Config::from)
-    }
-}
-
 /// The error for a configuration file that does not parse.
 pub(crate) fn invalid(path: &Path, why: &str) -> Exit {
     Exit::failure(format!("{}: {}", path.display(), why.trim().replace('\n', " ")))
@@ -367,7 +333,7 @@ impl ConfigFile {
         })
     }
 
-    fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         Some(Self::parse_any(text)?)
             .filter(|config| !config.jobs.is_empty())
             .ok_or_else(|| "there is no [[job]]".into())

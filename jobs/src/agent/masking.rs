@@ -206,7 +206,7 @@ fn passwords_in(text: &str) -> impl Iterator<Item = &str> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::config::Config;
+    use super::super::config::ConfigFile;
     use super::*;
 
     fn secrets(variables: &str, hook: &str, dump: &[&str]) -> Secrets {
@@ -218,7 +218,7 @@ mod tests {
              hooks.before = {hook:?}",
             file.path()
         );
-        Secrets::of(&Config::parse(&text).unwrap().jobs[0])
+        Secrets::of(&ConfigFile::parse(&text).unwrap().jobs[0])
     }
 
     #[test]

@@ -411,7 +411,7 @@ fn next_action(
 
 #[cfg(test)]
 mod tests {
-    use super::super::config::Config;
+    use super::super::config::ConfigFile;
     use super::*;
 
     const NOW: u64 = 1_800_000_000_000;
@@ -437,7 +437,7 @@ mod tests {
     #[test]
     fn a_backup_is_tried_for_as_long_as_the_cluster_is_out_of_reach() {
         let text = "state = \"/s\"\n[[job]]\nname = \"a\"\npaths = [\"/x\"]\nschedule = \"daily\"";
-        let config = Config::parse(text).unwrap();
+        let config = ConfigFile::parse(text).unwrap();
         let waits = |code| {
             let failed = |memory: &Memory| Some(after_failed_backup(&config.jobs[0], memory, code, 0));
             let tries = std::iter::successors(failed(&Memory::default()), failed);

@@ -184,7 +184,7 @@ fn has_data(root: &Path, list: List) -> Result<bool, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::config::Config;
+    use super::super::config::ConfigFile;
     use super::*;
 
     #[test]
@@ -215,7 +215,7 @@ mod tests {
         std::os::unix::fs::symlink(&data, &link).unwrap();
         let check = |paths: &[&Path]| {
             let text = format!("state = '/s'\n[[job]]\nname = 'a'\nschedule = 'daily'\npaths = {paths:?}");
-            check_kinds(&Config::parse(&text).unwrap().jobs[0])
+            check_kinds(&ConfigFile::parse(&text).unwrap().jobs[0])
         };
         assert!(check(&[&link]).unwrap_err().contains("symbolic link"));
         assert!(check(&[&link.join("")]).unwrap_err().contains("symbolic link"));
@@ -230,7 +230,7 @@ mod tests {
         let state = dir.path().join("state");
         std::fs::create_dir_all(share.join("sub")).unwrap();
         let text = format!("state = {state:?}\n[[job]]\nname = 'a'\nschedule = 'daily'\npaths = [{share:?}]");
-        let mut job = Config::parse(&text).unwrap().jobs.remove(0);
+        let mut job = ConfigFile::parse(&text).unwrap().jobs.remove(0);
         let summary =
             BackupSummary { total_files_processed: 9, total_bytes_processed: 9, ..Default::default() };
         // Reopen the store each time, as a restarted agent would.

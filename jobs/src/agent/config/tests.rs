@@ -73,7 +73,7 @@ fn documented_durations_are_the_defaults() {
 fn the_documented_example_is_valid() {
     let page = include_str!("../../../../docs/one-machine/jobs.md");
     let example = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
-    let config = Config::parse(example).unwrap();
+    let config = ConfigFile::parse(example).unwrap();
     assert!(config.jobs.len() >= 2 && config.jobs.iter().any(|job| job.watch.is_some()));
     assert!(config.jobs.iter().any(|job| job.hooks.before.is_some() && job.drill.is_some()));
 }
@@ -81,7 +81,7 @@ fn the_documented_example_is_valid() {
 #[test]
 fn a_job_that_could_never_run_is_refused() {
     let job = |rest: &str| {
-        Config::parse(&format!("state = \"/s\"\n[[job]]\nname = \"a\"\npaths = [\"/x\"]\n{rest}"))
+        ConfigFile::parse(&format!("state = \"/s\"\n[[job]]\nname = \"a\"\npaths = [\"/x\"]\n{rest}"))
     };
     assert!(job("schedule = \"daily\"").is_ok());
     // A flag that the agent also adds is allowed.
@@ -109,7 +109,7 @@ fn a_job_that_could_never_run_is_refused() {
 #[test]
 fn a_command_that_is_backed_up_gets_no_flags_of_the_backup() {
     let job = "name = 'a'\nschedule = 'daily'\nflags = ['--stdin-from-command', '--', 'pg_dump', '-a']";
-    let job = Config::parse(&format!("state = '/s'\n[[job]]\n{job}")).unwrap().jobs.remove(0);
+    let job = ConfigFile::parse(&format!("state = '/s'\n[[job]]\n{job}")).unwrap().jobs.remove(0);
     let args = backup_args(&job, &["--kind", "full"]);
     assert!(args.ends_with(&["--kind", "full", "--", "pg_dump", "-a"].map(OsString::from)), "{args:?}");
     assert_eq!(job.dump_command(), ["pg_dump", "-a"]);

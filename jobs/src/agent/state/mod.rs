@@ -3,6 +3,8 @@
 
 mod store;
 
+mod migration;
+
 mod results;
 
 mod gaps;
@@ -95,16 +97,12 @@ impl<'a> JobState<'a> {
 
     /// What was last saved, without waiting for a running agent.
     pub(crate) fn record(self) -> Record {
-        store::peek(self.dir).remove(&self.job.name).unwrap_or_else(|| Record::new(SystemClock.now_ms()))
+        let now_ms = SystemClock.now_ms();
+        store::peek(self.dir, now_ms).remove(&self.job.name).unwrap_or_else(|| Record::new(now_ms))
     }
 
     pub(crate) fn results(self) -> Results {
-        self.results_in(&self.record())
-    }
-
-    /// A second read of the record might see a later run.
-    pub(crate) fn results_in(self, record: &Record) -> Results {
-        record.results(self.dir, &self.job.name, SystemClock.now_ms())
+        self.record().results
     }
 
     /// A request to back up now, whatever the job's schedule and conditions say.

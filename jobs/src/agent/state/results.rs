@@ -2,18 +2,17 @@
 //! them from here.
 
 use super::gaps::Gaps;
-use super::runs::{KILLED, Kind, Run, RunRecords};
+use super::runs::KILLED;
 use crate::agent::config::Job;
 use crate::agent::masking::Secrets;
 use crate::exit::{self, Exit};
 use crate::output::text::{period, span};
 use farshore_client::format::snapshot::COLLAPSED_TAG;
 use farshore_core::limits::SUSPICION_HOLD_MS;
-use farshore_core::retention::BackupResult;
 use farshore_sdk::health::cause::Cause;
 use farshore_sdk::health::{Code, Finding, Subject};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Times are Unix milliseconds by this machine's clock.
 #[derive(Serialize, Deserialize, Clone, Default, PartialEq, Eq)]
@@ -34,7 +33,7 @@ pub(crate) struct Results {
     pub stalled_ms: Option<u64>,
     /// When the source last collapsed, and in which snapshot.
     pub collapsed: Option<(u64, String)>,
-    /// The snapshots that still need the tag of their run's result, with that tag. Only those below level 14 do.
+    /// The snapshots that still need the tag of their run's result, with that tag. Only a migration adds any.
     pub untagged: BTreeMap<String, String>,
     /// Whether its hooks were seen to attach or detach a store.
     pub attaches_stores: bool,
@@ -79,30 +78,6 @@ impl Failure {
 impl Results {
     pub(crate) fn new(now_ms: u64) -> Self {
         Results { since_ms: now_ms, ..Results::default() }
-    }
-
-    /// For a job whose state a release has written.
-    pub(crate) fn from_records(records: &RunRecords, now_ms: u64) -> Self {
-        let failure = |kind| {
-            let Run { number, exit_code, cause, .. } = records.last(kind).filter(Run::has_failed)?;
-            Some(Failure::new(number, &Exit::code(exit_code?, cause?), false))
-        };
-        let saved = records.runs().find(|run| run.kind == Kind::Backup && run.exit_code == Some(exit::OK));
-        // With this code, the source was missing or empty. An unchanged one has the snapshot of an earlier run.
-        let good =
-            BTreeSet::from_iter(records.runs().filter(|run| !run.has_failed()).map(|run| run.snapshot_id));
-        let bad = records
-            .runs()
-            .filter(|run| run.exit_code == Some(exit::SOURCE_UNREADABLE) && !good.contains(&run.snapshot_id));
-        Results {
-            saved_ms: saved.map(|run| run.started_ms.saturating_add(run.duration_ms)),
-            failure: failure(Kind::Backup),
-            drill_failure: failure(Kind::Drill),
-            untagged: bad
-                .filter_map(|run| Some((run.snapshot_id?, BackupResult::Failed.tag()?.into())))
-                .collect(),
-            ..Results::new(now_ms)
-        }
     }
 
     /// Records that the agent ended during a backup.

@@ -1,5 +1,6 @@
 //! The agent's persistent state: one small file that is replaced atomically.
 
+use super::migration;
 use super::results::Results;
 use super::runs::RunRecords;
 use crate::agent::config::Job;
@@ -48,7 +49,7 @@ pub struct Memory {
 pub(crate) struct Record {
     #[serde(flatten)]
     pub memory: Memory,
-    /// The schedule whose times were served; empty for none. `None` in the state of a release.
+    /// The schedule whose times were served; empty for none. `None` until the agent has seen it.
     #[serde(default)]
     schedule: Option<String>,
     /// The sources that had data at the last good backup.
@@ -57,15 +58,13 @@ pub(crate) struct Record {
     /// What a due run is waiting for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<String>,
-    /// `None` in the state of a release.
-    #[serde(default)]
-    results: Option<Results>,
+    pub results: Results,
 }
 
 impl Record {
     pub(crate) fn new(now_ms: u64) -> Self {
         let memory = Memory { served_ms: now_ms, drilled_ms: now_ms, ..Memory::default() };
-        Record { memory, results: Some(Results::new(now_ms)), ..Record::default() }
+        Record { memory, results: Results::new(now_ms), ..Record::default() }
     }
 
     /// Up to when the job's present schedule is served. The times that a new one had before `changed_ms` were
@@ -78,9 +77,6 @@ impl Record {
         if next.is_some_and(|at| at <= changed_ms) { served_ms } else { served_ms.max(changed_ms) }
     }
 
-    pub(super) fn results(&self, dir: &Path, job: &Name, now_ms: u64) -> Results {
-        self.results.clone().unwrap_or_else(|| Results::from_records(&RunRecords::of(dir, job), now_ms))
-    }
 }
 
 /// Whether an agent has the state directory.
@@ -89,11 +85,13 @@ pub fn is_claimed(dir: &Path) -> bool {
 }
 
 /// Reads the records without the lock.
-pub(super) fn peek(dir: &Path) -> BTreeMap<Name, Record> {
-    std::fs::read(dir.join("agent.json"))
-        .ok()
-        .and_then(|bytes| serde_json::from_slice(&bytes).ok())
-        .unwrap_or_default()
+pub(super) fn peek(dir: &Path, now_ms: u64) -> BTreeMap<Name, Record> {
+    decode(&std::fs::read(dir.join("agent.json")).unwrap_or_default(), dir, now_ms)
+}
+
+/// A corrupt file costs at most one run at the wrong time.
+fn decode(bytes: &[u8], dir: &Path, now_ms: u64) -> BTreeMap<Name, Record> {
+    migration::raise(bytes, dir, now_ms).and_then(serde_json::from_value).unwrap_or_default()
 }
 
 /// The state of all jobs, backed by a file.
@@ -135,8 +133,7 @@ impl Store {
         }
         let file = dir.join("agent.json");
         let known: BTreeMap<Name, Record> = match std::fs::read(&file) {
-            // A corrupt file costs at most one run at the wrong time.
-            Ok(bytes) => serde_json::from_slice(&bytes).unwrap_or_default(),
+            Ok(bytes) => decode(&bytes, dir, now_ms),
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => BTreeMap::new(),
             Err(e) => return Err(failed("read", &e)),
         };
@@ -152,10 +149,9 @@ impl Store {
     /// Drops the state of other jobs, and starts the clocks of new ones.
     pub(crate) fn set_jobs(&self, names: impl Iterator<Item = Name>, now_ms: u64) {
         let mut known = self.jobs.lock().expect("lock poisoned");
-        let dir = self.file.with_file_name("");
         let record = |name: Name| {
             let record = known.get(&name).cloned().unwrap_or_else(|| Record::new(now_ms));
-            (name.clone(), Record { results: Some(record.results(&dir, &name, now_ms)), ..record })
+            (name, record)
         };
         let jobs: BTreeMap<_, _> = names.map(record).collect();
         // Save now. Otherwise a job on a machine that is off at every scheduled time would stay new
@@ -185,13 +181,13 @@ impl Store {
     }
 
     pub(crate) fn results(&self, job: &Name) -> Results {
-        self.record(job).results.unwrap_or_default()
+        self.record(job).results
     }
 
     pub(crate) fn update_results(&self, job: &Name, change: impl FnOnce(&mut Results)) {
         let mut results = self.results(job);
         change(&mut results);
-        self.replace(job, Record { results: Some(results), ..self.record(job) });
+        self.replace(job, Record { results, ..self.record(job) });
     }
 
     /// Returns the state of a job.
@@ -295,7 +291,7 @@ mod tests {
         let midnight = farshore_core::units::parse_date("2026-06-01").unwrap();
         let job = |at: &str| {
             let text = format!("state = '/s'\n[[job]]\nname = 'a'\npaths = ['/x']\nschedule = '{at} UTC'");
-            crate::agent::config::Config::parse(&text).unwrap().jobs.remove(0)
+            crate::agent::config::ConfigFile::parse(&text).unwrap().jobs.remove(0)
         };
         for (new, changed, served) in [("02:30", 9, 9), ("02:30", 33, 0), ("00:00", 9, 0)] {
             let dir = tempfile::tempdir().unwrap();
