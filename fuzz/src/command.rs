@@ -33,6 +33,7 @@ use farshore_sdk::store;
 use farshore_sdk::up::note::has_description;
 use farshore_sdk::up::state::State;
 use farshore_sim::clock::EPOCH_MS;
+use jiff::tz::TimeZone;
 use prost::Message;
 
 /// The targets of this module.
@@ -92,8 +93,8 @@ fn schedule(bytes: &[u8]) {
     let (Ok(calendar), Ok(jitter)) = (calendar.parse(), parse_duration(jitter)) else { return };
     let Memory { mut served_ms, running, .. } = serde_json::from_str(memory).unwrap_or_default();
     let plan = Plan { calendar, jitter_ms: jitter.as_millis() as u64, run_missed: running, seed: [0; 32] };
-    // Daylight saving time starts at this instant.
-    if let Due::At(at) = plan.next(&mut served_ms, EPOCH_MS, &|ms| if ms < EPOCH_MS { 60 } else { 120 }) {
+    let berlin = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
+    if let Due::At(at) = plan.next(&mut served_ms, EPOCH_MS, &berlin) {
         assert!(at > EPOCH_MS, "the next run is in the future");
     }
 }

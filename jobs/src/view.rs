@@ -3,7 +3,6 @@
 use crate::agent::config::{ConfigFile, Job};
 use crate::agent::due::Due;
 use crate::agent::lease::{cluster_name, full_name};
-use crate::agent::schedule::local_offset_minutes as offset;
 use crate::agent::shared::{is_shared, subject, undelivered_by};
 use crate::agent::state::{self, Heartbeat, Kind, Run};
 use crate::args::Global;
@@ -14,6 +13,7 @@ use crate::output::json::Time;
 use crate::output::table::{Table, left, right};
 use crate::output::text::{ago, period};
 use crate::output::zone;
+use farshore_client::time_zone::time_zone;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::units::Bytes;
 use farshore_sdk::files::shell_word;
@@ -81,10 +81,11 @@ impl JobView {
         let last_run = records.last(Kind::Backup);
         let mut served = record.served_ms(job, now);
         let scheduled =
-            job.plan().ok().flatten().and_then(|plan| match plan.next(&mut served, now, &offset) {
-                Due::Now => {
-                    plan.calendar.after(served, &offset).map(|at| now.min(at.saturating_add(plan.jitter_ms)))
-                }
+            job.plan().ok().flatten().and_then(|plan| match plan.next(&mut served, now, &time_zone()) {
+                Due::Now => plan
+                    .calendar
+                    .after(served, &time_zone())
+                    .map(|at| now.min(at.saturating_add(plan.jitter_ms))),
                 Due::At(at) => Some(at),
                 Due::Never => None,
             });

@@ -291,7 +291,9 @@ fn from_code(code: Code, text: &str) -> ApiError {
             ApiError::Invalid(text)
         }
         // The node temporarily serves only shards, or runs another release.
-        Code::Unimplemented => ApiError::Unreachable("this node does not answer such calls: it is resyncing, or needs an upgrade".into()),
+        Code::Unimplemented => ApiError::Unreachable(
+            "this node does not answer such calls: it is resyncing, or needs an upgrade".into(),
+        ),
         Code::Ok
         | Code::Aborted
         | Code::Cancelled

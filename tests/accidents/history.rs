@@ -32,7 +32,8 @@ fn save_with_code(up: &Up, work: &Path, name: &str, code: i32) -> String {
 fn refused_up(work: &Path, args: &[&str]) -> Output {
     let mut command = bare(work);
     let piped = std::process::Stdio::piped;
-    let mut up = command.args([verb_for(args), "--dir"]).args(args).stdout(piped()).stderr(piped()).spawn().unwrap();
+    let mut up =
+        command.args([verb_for(args), "--dir"]).args(args).stdout(piped()).stderr(piped()).spawn().unwrap();
     for _ in 0..900 {
         if up.try_wait().unwrap().is_none() {
             std::thread::sleep(std::time::Duration::from_millis(100));

@@ -13,11 +13,7 @@ use std::process::{Child, Command, Stdio};
 /// Starts `invite`, and returns the code and the waiting process.
 fn invite(dev: &Dev, dir: &Path, args: &[&str]) -> (String, Child) {
     let mut command = farshore();
-    command
-        .envs(dev.env())
-        .args(["invite", "--listen", "127.0.0.1:0", "--dir"])
-        .arg(dir)
-        .args(args);
+    command.envs(dev.env()).args(["invite", "--listen", "127.0.0.1:0", "--dir"]).arg(dir).args(args);
     // The code contains this host's name, which is replaced with loopback below.
     let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.as_mut().unwrap()).lines().map(Result::unwrap);
@@ -45,9 +41,8 @@ fn a_code_lets_one_machine_in_and_certificates_change_while_it_runs() {
 
     // A client gets a role and is limited to it.
     let profile = work.path().join("laptop.toml");
-    let join = |code: &str, file: &Path| {
-        farshore().args(["join", code, "--write"]).arg(file).output().unwrap()
-    };
+    let join =
+        |code: &str, file: &Path| farshore().args(["join", code, "--write"]).arg(file).output().unwrap();
     let (code, mut inviting) = invite(&dev, &dir, &["laptop", "--role", "append-only"]);
     let guessed =
         format!("{}{}", &code[..code.len() - 4], if code.ends_with("0000") { "1111" } else { "0000" });
@@ -66,8 +61,7 @@ fn a_code_lets_one_machine_in_and_certificates_change_while_it_runs() {
     dev.ok(&["cluster", "revoke", "laptop"]);
     assert_eq!(with(&profile, &dev, &["snapshots"]).status.code(), Some(16), "at once");
     // Inviting the name again would give a stolen certificate its access back.
-    let again =
-        ["invite", "--dir", dir.to_str().unwrap(), "laptop", "--role", "backup"];
+    let again = ["invite", "--dir", dir.to_str().unwrap(), "laptop", "--role", "backup"];
     dev.fails(&again, 1, "invite another name");
 
     // A node joins.

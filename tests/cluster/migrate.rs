@@ -155,7 +155,8 @@ fn a_region_moves_while_it_is_in_use_and_cold_writes_wait() {
 
     // Each drained node has a verification record, and all its stripes are complete.
     let profile = dev.env().into_iter().find(|(name, _)| *name == "FARSHORE_PROFILE").unwrap().1;
-    let records = async { farshore_client::Client::from_profile(profile).await?.operator()?.verifications().await };
+    let records =
+        async { farshore_client::Client::from_profile(profile).await?.operator()?.verifications().await };
     let records = harness::block_on(records).unwrap();
     let ended = Vec::from_iter(records.iter().filter(|record| record.ended_ms > 0));
     let drained = BTreeSet::from_iter(ended.iter().map(|record| record.node));

@@ -4,7 +4,7 @@ use crate::harness::cluster::Cluster;
 use crate::harness::temp_dir;
 use farshore_core::host::task::splitmix;
 use farshore_core::level::FEATURE_LEVEL;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
 
@@ -55,4 +55,3 @@ fn with_defaults_alone_a_whole_cloud_can_be_lost() {
     back_up(&cluster, &source, 9, DEGRADED);
     cluster.restores(&source);
 }
-

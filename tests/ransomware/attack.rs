@@ -123,11 +123,7 @@ fn follow_runbook(site: &Site) -> (Up, Command) {
             .envs(like.get_envs().filter_map(|(name, value)| Some((name, value?))))
             .current_dir(site.work());
         let typed = block.replace("/srv/", "./").replace("/mnt/", "./").replace("/home", "source");
-        shell.args([
-            "-ec",
-            &typed
-                .replace("farshore ", concat!(env!("CARGO_BIN_EXE_farshore"), " ")),
-        ]);
+        shell.args(["-ec", &typed.replace("farshore ", concat!(env!("CARGO_BIN_EXE_farshore"), " "))]);
         shell.envs([("A", site.locked(0)), ("B", site.locked(1)), ("WHEN", when.into())]);
         shell
     };

@@ -704,8 +704,7 @@ impl<'a> Run<'a> {
     ) -> Result<SnapshotCommitted> {
         let catalogue = &self.ctx.catalogue;
         let id = record.id;
-        let record =
-            &SnapshotRecord { live: tracker.take_live().encode(), ..record };
+        let record = &SnapshotRecord { live: tracker.take_live().encode(), ..record };
         let commit = |through: Arc<dyn CatalogueApi>| async move {
             match revision {
                 None => through.commit_snapshot(self.session, record.clone(), replaces).await,

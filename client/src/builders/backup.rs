@@ -397,8 +397,7 @@ impl Backup {
                     .whole()
                     .ok()
                     .map(|whole| whole.keys_of().group(&summary.info.host, &summary.info.paths)),
-                is_unconfirmed: summary.snapshot.is_some()
-                    && self.job_run.will_report,
+                is_unconfirmed: summary.snapshot.is_some() && self.job_run.will_report,
                 summary,
                 missing_sources: 0,
                 unsaved: BTreeMap::new(),

@@ -1,7 +1,7 @@
 //! Calls of the Observer service.
 
-use super::rpc::rpc;
 use super::failover::{FailoverConnection, Timeout};
+use super::rpc::rpc;
 use super::topology::Operator;
 use crate::api::{NodeFacts, SnapshotProbe};
 use crate::error::{Error, Result};
@@ -14,7 +14,11 @@ use std::collections::BTreeMap;
 
 impl Operator {
     /// Predicts the re-encoding that follows from these changes and hypothetical new nodes.
-    pub async fn plan_recoding(&self, changes: &[Change], added: &[NodeRecord]) -> Result<wire::RecodingPlan> {
+    pub async fn plan_recoding(
+        &self,
+        changes: &[Change],
+        added: &[NodeRecord],
+    ) -> Result<wire::RecodingPlan> {
         let request = wire::PlanRecodingRequest {
             changes: changes.iter().copied().map(Into::into).collect(),
             added: added.iter().cloned().map(Into::into).collect(),

@@ -64,7 +64,6 @@ impl Operator {
         let reply = rpc!(self, Short, admin.list_verifications, wire::ListVerificationsRequest {});
         Ok(reply.await?.records)
     }
-
 }
 
 /// Returns the last message of a stream, calling `each` for every message.

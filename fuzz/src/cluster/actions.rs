@@ -244,8 +244,7 @@ impl Harness {
         let [to, from] = regions();
         let mut epoch = self.client.status().await?.epoch;
         epoch = operator.apply(epoch, &[Change::Drain(self.last())], false, true).await.unwrap_or(epoch);
-        epoch =
-            operator.apply(epoch, &[Change::Keep(self.last())], false, false).await.unwrap_or(epoch);
+        epoch = operator.apply(epoch, &[Change::Keep(self.last())], false, false).await.unwrap_or(epoch);
         epoch = operator.migrate(epoch, &from, &to, false).await.unwrap_or(epoch);
         operator.cancel_migration(epoch, &from).await.map(drop)
     }

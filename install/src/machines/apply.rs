@@ -87,7 +87,8 @@ pub(super) async fn run(
     }
     remove_nodes(&plan, &client, survey, args.accept_loss).await?;
     publish(dir, roster, &client, survey).await?;
-    let changes_all = survey.is_upgrade || !args.running.notify.is_empty() || !args.running.settings.is_empty();
+    let changes_all =
+        survey.is_upgrade || !args.running.notify.is_empty() || !args.running.settings.is_empty();
     let mut missed = if changes_all { missed_nodes(&plan, roster, global) } else { Vec::new() };
     if survey.is_upgrade {
         missed.extend(clients::upgrade_all(roster, client.topology().await?.cluster, global).await);

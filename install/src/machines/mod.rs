@@ -76,7 +76,10 @@ pub fn setup<'a>(
     Box::pin(async move {
         let dir = &args.dir;
         let given = parse(&args.labelled_stores)?;
-        if args.running.advertise.is_some() || args.accept_less || global.as_of.is_some() || global.history.is_some()
+        if args.running.advertise.is_some()
+            || args.accept_less
+            || global.as_of.is_some()
+            || global.history.is_some()
         {
             return Err(Exit::failure(
                 "--advertise, --accept-less, --as-of and --history are for stores; a machine takes ?advertise=HOST",

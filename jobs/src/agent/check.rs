@@ -1,7 +1,7 @@
 //! Finds what is valid in a configuration but cannot work on this machine.
 
 use super::config::{ConfigFile, Job};
-use super::schedule::{Schedule, local_offset_minutes as offset};
+use super::schedule::Schedule;
 use super::sources;
 use super::variables::saved_environment;
 use crate::args::Global;
@@ -10,6 +10,7 @@ use crate::input::{profile, secret};
 use crate::output::text::span;
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::nbd::NbdUrl;
+use farshore_client::time_zone::time_zone;
 use farshore_core::os;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -93,7 +94,7 @@ fn source_warnings(job: &Job) -> Vec<String> {
 
 fn schedule_warnings(job: &Job, now_ms: u64) -> Vec<String> {
     let never = |what: &str, text: &str| {
-        let is_due = text.parse::<Schedule>().ok()?.after(now_ms, &offset).is_some();
+        let is_due = text.parse::<Schedule>().ok()?.after(now_ms, &time_zone()).is_some();
         (!is_due).then(|| format!("{what} {text:?} is never due"))
     };
     let backup = job.schedule.as_deref().and_then(|text| never("the schedule", text));
@@ -103,7 +104,7 @@ fn schedule_warnings(job: &Job, now_ms: u64) -> Vec<String> {
 
 /// The next scheduled times.
 pub(crate) fn upcoming(calendar: &Schedule, now_ms: u64) -> Vec<u64> {
-    let next = |at: &u64| calendar.after(*at, &offset);
+    let next = |at: &u64| calendar.after(*at, &time_zone());
     std::iter::successors(next(&now_ms), next).take(RUNS_AHEAD).collect()
 }
 

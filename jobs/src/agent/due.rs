@@ -1,8 +1,9 @@
 //! Decides when a job is due. The time is a parameter, so tests can simulate days of clock changes
 //! in a moment.
 
-use super::schedule::{Offset, Schedule};
+use super::schedule::Schedule;
 use farshore_core::id::hash_parts;
+use jiff::tz::TimeZone;
 
 /// If the clock steps back by more than this, it was wrong before, and runs recorded in its future
 /// are ignored.
@@ -14,7 +15,7 @@ const MISSED_MS: u64 = 10 * 60_000;
 const JITTER_MS_MAX: u64 = u32::MAX as u64;
 
 /// A schedule with its jitter and its rule for missed runs.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Debug)]
 pub struct Plan {
     /// The scheduled times.
     pub calendar: Schedule,
@@ -41,17 +42,17 @@ pub enum Due {
 impl Plan {
     /// Returns when the job is due. Every scheduled time up to `served` has been handled; the
     /// caller sets it to `now` when a run starts.
-    pub fn next(&self, served: &mut u64, now: u64, offset: Offset<'_>) -> Due {
+    pub fn next(&self, served: &mut u64, now: u64, local: &TimeZone) -> Due {
         if *served > now + STEP_BACK_MS {
             *served = now;
         } else if *served > now
-            && let Some(point) = self.calendar.after(now, offset)
+            && let Some(point) = self.calendar.after(now, local)
         {
             // The clock stepped back a little. Skip at most one repeated scheduled time.
             *served = point.min(*served);
         }
         loop {
-            let Some(point) = self.calendar.after(*served, offset) else { return Due::Never };
+            let Some(point) = self.calendar.after(*served, local) else { return Due::Never };
             let start = point + self.jitter(point);
             if now < start {
                 return Due::At(start);
@@ -91,7 +92,7 @@ mod tests {
         let mut served = from.saturating_add_signed(skew(0));
         while time < from + 48 * HOUR {
             let now = time.saturating_add_signed(skew(time - from));
-            if plan.next(&mut served, now, &berlin) == Due::Now {
+            if plan.next(&mut served, now, &berlin()) == Due::Now {
                 (served, _) = (now, runs.push(time));
             }
             time += steps();
@@ -148,13 +149,15 @@ mod tests {
         let mut served = monday;
         let later = monday + 77 * HOUR;
         let eager = plan("daily", true);
-        assert_eq!(eager.next(&mut served, later, &berlin), Due::Now);
+        assert_eq!(eager.next(&mut served, later, &berlin()), Due::Now);
         served = later;
         assert!(
-            matches!(eager.next(&mut served, later + MINUTE, &berlin), Due::At(at) if at > later + 10 * HOUR)
+            matches!(eager.next(&mut served, later + MINUTE, &berlin()), Due::At(at) if at > later + 10 * HOUR)
         );
         let mut served = monday;
-        assert!(matches!(plan("daily", false).next(&mut served, later, &berlin), Due::At(at) if at > later));
+        assert!(
+            matches!(plan("daily", false).next(&mut served, later, &berlin()), Due::At(at) if at > later)
+        );
     }
 
     /// The jitter bound must not overflow, and must not make `next` iterate from 1970.
@@ -162,6 +165,6 @@ mod tests {
     fn the_largest_jitter_is_capped() {
         let plan = Plan { jitter_ms: u64::MAX, ..plan("daily", false) };
         let now = parse_date("2026-06-01").unwrap();
-        assert!(matches!(plan.next(&mut 0, now, &berlin), Due::At(at) if at - now <= JITTER_MS_MAX));
+        assert!(matches!(plan.next(&mut 0, now, &berlin()), Due::At(at) if at - now <= JITTER_MS_MAX));
     }
 }

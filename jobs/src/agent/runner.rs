@@ -4,7 +4,6 @@ use super::config::{ConfigFile, Hook, Job};
 use super::due::{Due, Plan};
 use super::masking::Secrets;
 use super::process::{self, Ended};
-use super::schedule::local_offset_minutes as offset;
 use super::shared::{Agent, Scope};
 use super::state::{Kind, Recorder};
 use super::turns::{STALLED, Turn};
@@ -13,6 +12,7 @@ use super::{lease, origin, shell};
 use crate::args::Global;
 use crate::exit::{self, Exit};
 use crate::output::text::period;
+use farshore_client::time_zone::time_zone;
 use farshore_core::os;
 use farshore_sdk::local_cluster;
 use std::cell::Cell;
@@ -88,7 +88,7 @@ impl<'a> Runner<'a> {
             let config = self.agent.config();
             let plan = config.job(self.job.name.as_str()).unwrap_or(self.job).plan().ok().flatten();
             let next =
-                plan.map(|plan| Plan { run_missed: true, ..plan }.next(&mut since_ms, now_ms, &offset));
+                plan.map(|plan| Plan { run_missed: true, ..plan }.next(&mut since_ms, now_ms, &time_zone()));
             !matches!(next, Some(Due::At(_)))
                 || self.job.watch.is_some()
                 || self.config.state_of(self.job).run_request().is_pending()

@@ -5,7 +5,6 @@ use super::drill;
 use super::due::{Due, Plan};
 use super::run;
 use super::runner::Runner;
-use super::schedule::local_offset_minutes as offset;
 use super::shared::{Agent, Scope};
 use super::state::{self, Memory, Request};
 use super::steps::Outcome;
@@ -15,6 +14,7 @@ use crate::exit::{self, Exit};
 use crate::input::backup_options;
 use crate::input::paths::cache_dir;
 use farshore_client::cache::Cache;
+use farshore_client::time_zone::time_zone;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::topology::Name;
 use futures_util::StreamExt;
@@ -378,7 +378,7 @@ fn next_action(
     // No retry is planned more than about an hour ahead, so a later one means the clock stepped
     // back.
     let has_come = |at: u64| at <= now || at > now + (RETRY_MS << (RETRIES + 1));
-    match plans.0.map(|plan| plan.next(&mut memory.served_ms, now, &offset)) {
+    match plans.0.map(|plan| plan.next(&mut memory.served_ms, now, &time_zone())) {
         Some(Due::Now) => return Action::Backup { changed: false },
         Some(Due::At(at)) => wait = wait.min(left(at)),
         Some(Due::Never) | None => {}
@@ -396,7 +396,7 @@ fn next_action(
             }
         }
     }
-    match plans.1.map(|plan| plan.next(&mut memory.drilled_ms, now, &offset)) {
+    match plans.1.map(|plan| plan.next(&mut memory.drilled_ms, now, &time_zone())) {
         Some(Due::Now) => return Action::Drill,
         Some(Due::At(at)) => wait = wait.min(left(at)),
         Some(Due::Never) | None => {}

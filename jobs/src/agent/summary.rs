@@ -1,10 +1,10 @@
 //! The periodic summary, by which silence can be told from a dead machine.
 
 use super::config::{ConfigFile, Job};
-use super::schedule::local_offset_minutes as offset;
 use super::shared::Agent;
 use super::state::{Kind, Run};
 use crate::output::text::{ago, count};
+use farshore_client::time_zone::time_zone;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::units::Bytes;
 use std::time::Duration;
@@ -15,7 +15,9 @@ pub(super) fn prepare(agent: &Agent, delay: Duration) {
     let now = SystemClock.now_ms();
     let Ok(Some(schedule)) = config.summary_schedule() else { return };
     let is_due = |last| {
-        schedule.after(last, &offset).is_some_and(|at| at.saturating_add(delay.as_millis() as u64) <= now)
+        schedule
+            .after(last, &time_zone())
+            .is_some_and(|at| at.saturating_add(delay.as_millis() as u64) <= now)
     };
     agent.notifier.summarize(is_due, || config.jobs.iter().map(|job| describe(&config, job, now)).collect());
 }

@@ -1,8 +1,6 @@
 //! The components that nearly every worker and RPC handler needs. State that only some of them use,
 //! such as leases or repair status, is passed to those as a separate handle.
 
-use farshore_core::level::{BelowFloor, LEVEL_FLOOR};
-use farshore_proto::status::ApiError;
 use crate::catalogue::{CatalogueError, View};
 use crate::config::{Seed, Timing};
 use crate::maintain::budgets::SharedBudgets;
@@ -15,11 +13,13 @@ use farshore_core::catalogue::{Command, Reply};
 use farshore_core::health::NodeHealth;
 use farshore_core::host::Host;
 use farshore_core::id::{ClusterId, NodeId};
+use farshore_core::level::{BelowFloor, LEVEL_FLOOR};
 use farshore_core::limits::{RECOVERY_GRACE_MS, STATUS_CONFIRM_MS};
 use farshore_core::peer::ShardIo;
 use farshore_core::topology::{Name, NodeRecord};
 use farshore_proto::channel;
 use farshore_proto::peers::Peers;
+use farshore_proto::status::ApiError;
 use farshore_proto::wire::{GetFactsRequest, NodeFacts, StatusReply, StatusRequest};
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,7 +68,8 @@ impl NodeContext {
 
     /// Fails until the leader has raised a new or an old cluster to the floor. The caller may retry.
     pub(crate) async fn check_floor(&self) -> Result<(), ApiError> {
-        let level = || self.view().map(|view| view.level()).map_err(|why| ApiError::Internal(why.to_string()));
+        let level =
+            || self.view().map(|view| view.level()).map_err(|why| ApiError::Internal(why.to_string()));
         if level()? < LEVEL_FLOOR {
             // This replica may lag.
             self.consensus.read_index().await?;

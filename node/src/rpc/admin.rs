@@ -25,12 +25,13 @@ use farshore_proto::status::{ApiError, allows_stale};
 use farshore_proto::tls::Caller;
 use farshore_proto::wire::admin_client::AdminClient;
 use farshore_proto::wire::{
-    ApplyTopologyRequest, AuditRow, CancelMigrationRequest, CollectGarbageRequest, ExplainNodeProgress, ExplainNodeRequest,
-    ExplainStripeReply, ExplainStripeRequest, ExportCatalogueReply, ExportCatalogueRequest, GarbageReport,
-    GetUpkeepRequest, ListAuditReply, ListAuditRequest, ListVerificationsReply, ListVerificationsRequest,
-    MigrateRequest, NamedShard, NodeStatus, PlanTopologyReply, PlanTopologyRequest, ScrubProgress,
-    ScrubRequest, ScrubStatusReply, ScrubStatusRequest, StatusReply, StatusRequest,
-    TopologyReply, Upkeep, WhatIfProgress, WhatIfRequest, admin_server,
+    ApplyTopologyRequest, AuditRow, CancelMigrationRequest, CollectGarbageRequest, ExplainNodeProgress,
+    ExplainNodeRequest, ExplainStripeReply, ExplainStripeRequest, ExportCatalogueReply,
+    ExportCatalogueRequest, GarbageReport, GetUpkeepRequest, ListAuditReply, ListAuditRequest,
+    ListVerificationsReply, ListVerificationsRequest, MigrateRequest, NamedShard, NodeStatus,
+    PlanTopologyReply, PlanTopologyRequest, ScrubProgress, ScrubRequest, ScrubStatusReply,
+    ScrubStatusRequest, StatusReply, StatusRequest, TopologyReply, Upkeep, WhatIfProgress, WhatIfRequest,
+    admin_server,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -415,5 +416,4 @@ impl admin_server::Admin for AdminService {
         self.gate.allow(&request, Reach::Cluster).await?;
         answer(maintenance::list_verifications(&self.ctx).await)
     }
-
 }

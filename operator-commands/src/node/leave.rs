@@ -8,6 +8,7 @@ use farshore_sdk::provision::local_node::read_config;
 /// Runs `cluster drain` for the node that the configuration names.
 pub(crate) async fn run(args: NodeLeaveArgs, global: &Global) -> Result<u8, Exit> {
     let config = read_config(&args.config)?;
-    let drain = DrainArgs { nodes: vec![config.name.to_string()], cancel: false, recode: false, wait: args.wait };
+    let drain =
+        DrainArgs { nodes: vec![config.name.to_string()], cancel: false, recode: false, wait: args.wait };
     topology::drain(&drain, global).await
 }

@@ -183,9 +183,7 @@ fn check_reachable(status: &ClusterStatus, node: &NodeStatus) -> Option<Finding>
 /// that state may be all that is known of it.
 fn check_observed(status: &ClusterStatus, details: &StatusDetails, node: &NodeStatus) -> Option<Finding> {
     let id = node.node.id;
-    let was_asked = status.leader == Some(status.answering)
-        && !status.stale
-        && !details.facts.is_empty();
+    let was_asked = status.leader == Some(status.answering) && !status.stale && !details.facts.is_empty();
     let has_answered =
         node.heard || details.facts.contains_key(&id) || details.store_errors.contains_key(&id);
     let text = format!("{} was up, but has not answered since the leader was elected", label(node));

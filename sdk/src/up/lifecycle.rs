@@ -1,16 +1,16 @@
 //! The life of a cluster in one process, from started nodes to stopped ones. `up`, `Embedded` and the
 //! simulator's scripted tests all run this.
 
-use farshore_core::level::LEVEL_FLOOR;
-use tokio::time::Instant;
 use crate::error::{Error, Result};
 use crate::provision::directory::POLL;
 use farshore_client::Client;
 use farshore_client::api::ClusterStatus;
+use farshore_core::level::LEVEL_FLOOR;
 use farshore_node::cohort::{Launcher, Supervisor};
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use std::time::Duration;
+use tokio::time::Instant;
 
 const LEVEL_WAIT: Duration = Duration::from_secs(30);
 
@@ -95,4 +95,3 @@ pub async fn settle<L: Launcher>(
     }
     (client, status)
 }
-

@@ -103,11 +103,7 @@ async fn warn_of_missing_options(state: &State, added: &[(Region, Store)]) {
     }
 }
 
-async fn refuse_used(
-    added: &[(Region, Store)],
-    is_new: bool,
-    machine: Option<&str>,
-) -> Result<(), Error> {
+async fn refuse_used(added: &[(Region, Store)], is_new: bool, machine: Option<&str>) -> Result<(), Error> {
     let found = probe::inspect(added).await?;
     as_of::suggest(&Vec::from_iter(added.iter().map(|(_, store)| store.clone()))).await;
     let Some((_, (_, store))) = found.iter().zip(added).find(|(nodes, _)| !nodes.is_empty()) else {

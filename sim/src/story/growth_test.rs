@@ -89,10 +89,7 @@ async fn packs_that_need_a_region_are_re_encoded_when_it_is_removed_again() {
     let lost = [Change::Remove(site.until_state(at, NodeState::Lost).await.node.id)];
     let client = site.agent.client().clone();
     let operator = client.operator().unwrap();
-    operator
-        .apply(operator.plan(&lost, &[]).await.unwrap().epoch, &lost, false, false)
-        .await
-        .unwrap();
+    operator.apply(operator.plan(&lost, &[]).await.unwrap().epoch, &lost, false, false).await.unwrap();
     sleep(MINUTES * 2).await;
     assert_eq!(schemes(&site), ["2+1"]);
     site.restore_all().await;

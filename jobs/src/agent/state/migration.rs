@@ -22,24 +22,23 @@ pub(super) fn raise(bytes: &[u8], dir: &Path, now_ms: u64) -> serde_json::Result
 
 /// The first releases kept no results, but their runs tell them.
 fn results_of(records: &RunRecords, now_ms: u64) -> Results {
-        let failure = |kind| {
-            let Run { number, exit_code, cause, .. } = records.last(kind).filter(Run::has_failed)?;
-            Some(Failure::new(number, &Exit::code(exit_code?, cause?), false))
-        };
-        let saved = records.runs().find(|run| run.kind == Kind::Backup && run.exit_code == Some(exit::OK));
-        // With this code, the source was missing or empty. An unchanged one has the snapshot of an earlier run.
-        let good =
-            BTreeSet::from_iter(records.runs().filter(|run| !run.has_failed()).map(|run| run.snapshot_id));
-        let bad = records
-            .runs()
-            .filter(|run| run.exit_code == Some(exit::SOURCE_UNREADABLE) && !good.contains(&run.snapshot_id));
-        Results {
-            saved_ms: saved.map(|run| run.started_ms.saturating_add(run.duration_ms)),
-            failure: failure(Kind::Backup),
-            drill_failure: failure(Kind::Drill),
-            untagged: bad
-                .filter_map(|run| Some((run.snapshot_id?, BackupResult::Failed.tag()?.into())))
-                .collect(),
-            ..Results::new(now_ms)
-        }
+    let failure = |kind| {
+        let Run { number, exit_code, cause, .. } = records.last(kind).filter(Run::has_failed)?;
+        Some(Failure::new(number, &Exit::code(exit_code?, cause?), false))
+    };
+    let saved = records.runs().find(|run| run.kind == Kind::Backup && run.exit_code == Some(exit::OK));
+    // With this code, the source was missing or empty. An unchanged one has the snapshot of an earlier run.
+    let good = BTreeSet::from_iter(records.runs().filter(|run| !run.has_failed()).map(|run| run.snapshot_id));
+    let bad = records
+        .runs()
+        .filter(|run| run.exit_code == Some(exit::SOURCE_UNREADABLE) && !good.contains(&run.snapshot_id));
+    Results {
+        saved_ms: saved.map(|run| run.started_ms.saturating_add(run.duration_ms)),
+        failure: failure(Kind::Backup),
+        drill_failure: failure(Kind::Drill),
+        untagged: bad
+            .filter_map(|run| Some((run.snapshot_id?, BackupResult::Failed.tag()?.into())))
+            .collect(),
+        ..Results::new(now_ms)
+    }
 }

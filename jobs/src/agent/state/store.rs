@@ -4,8 +4,9 @@ use super::migration;
 use super::results::Results;
 use super::runs::RunRecords;
 use crate::agent::config::Job;
-use crate::agent::schedule::{Schedule, local_offset_minutes as offset};
+use crate::agent::schedule::Schedule;
 use crate::exit::Exit;
+use farshore_client::time_zone::time_zone;
 use farshore_core::os::{self, OpenOptionsExt};
 use farshore_core::topology::Name;
 use farshore_sdk::files::make_dir;
@@ -73,10 +74,9 @@ impl Record {
         let served_ms = self.memory.served_ms;
         let old = self.schedule.as_deref().filter(|old| *old != job.schedule.as_deref().unwrap_or_default());
         let Some(old) = old else { return served_ms };
-        let next = old.parse::<Schedule>().ok().and_then(|old| old.after(served_ms, &offset));
+        let next = old.parse::<Schedule>().ok().and_then(|old| old.after(served_ms, &time_zone()));
         if next.is_some_and(|at| at <= changed_ms) { served_ms } else { served_ms.max(changed_ms) }
     }
-
 }
 
 /// Whether an agent has the state directory.

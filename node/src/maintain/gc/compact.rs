@@ -139,9 +139,7 @@ impl Compactor<'_> {
         let host = |node: &NodeRecord| node.addr.rsplit_once(':').map(|(host, _)| host.to_owned());
         let may_help = |node: &NodeRecord| {
             let is_beside = self.ctx.timing.wait_for_export && host(node) == host(own);
-            node.takes_shards()
-                && self.ctx.peer_health.readable(node.id)
-                && !is_beside
+            node.takes_shards() && self.ctx.peer_health.readable(node.id) && !is_beside
         };
         let is_alone = !nodes.iter().any(|node| node.id != own.id && may_help(node));
         let is_leader = |node: &NodeRecord| node.id == own.id && (is_alone || node.takes_shards());

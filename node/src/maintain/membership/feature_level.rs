@@ -25,7 +25,9 @@ pub(crate) async fn lift_silent_nodes(ctx: &NodeContext, health: &FailureDetecto
             && levels.get(&node.id).is_none_or(|level| *level < LEVEL_FLOOR)
             && health.of(node.id, node.state, Instant::now()).silent >= ctx.timing.suspect_after
         {
-            ctx.consensus.propose_leading(Command::AdmitNode { node, incarnation, level: LEVEL_FLOOR }).await?;
+            ctx.consensus
+                .propose_leading(Command::AdmitNode { node, incarnation, level: LEVEL_FLOOR })
+                .await?;
         }
     }
     Ok(())

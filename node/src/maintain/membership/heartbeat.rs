@@ -2,7 +2,6 @@
 //! truncates the Raft log. On the leader it also runs the failure detector and proposes its
 //! decisions.
 
-use farshore_core::level::LEVEL_FLOOR;
 use crate::catalogue::{CatalogueError, View};
 use crate::maintain::context::NodeContext;
 use crate::maintain::membership::default_policy::DefaultPolicies;
@@ -18,6 +17,7 @@ use crate::worker::{Pace, WorkFailed, Worker};
 use async_trait::async_trait;
 use farshore_core::catalogue::Reply;
 use farshore_core::id::NodeId;
+use farshore_core::level::LEVEL_FLOOR;
 use farshore_core::limits::{NODES_MAX, ONE_WAY_MS, RAFT_LOG_BYTES_MAX};
 use farshore_core::topology::{NodeRecord, NodeState};
 use farshore_proto::channel;

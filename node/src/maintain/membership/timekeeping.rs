@@ -34,8 +34,7 @@ pub(super) async fn record_grace(
     now: Instant,
 ) -> Result<(), WorkFailed> {
     let view = ctx.view()?;
-    if let Some(used_ms) = health.grace_to_record(&view.nodes()?, &view.grace_used_ms()?, now)
-    {
+    if let Some(used_ms) = health.grace_to_record(&view.nodes()?, &view.grace_used_ms()?, now) {
         ctx.consensus.propose_leading(Command::RecordGrace { used_ms }).await?;
     }
     Ok(())
