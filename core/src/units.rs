@@ -1,5 +1,6 @@
 //! Formatting and parsing of sizes, durations and dates.
 
+use bytesize::ByteSize;
 use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime, date};
 use std::fmt;
@@ -15,13 +16,7 @@ pub const DAY_MS: u64 = 86_400_000;
 
 impl fmt::Display for Bytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-        if self.0 < 1024 {
-            return write!(f, "{} B", self.0);
-        }
-        let exponent = (63 - self.0.leading_zeros()) as usize / 10;
-        let value = self.0 as f64 / (1u64 << (10 * exponent)) as f64;
-        write!(f, "{value:.3} {}", UNITS[exponent - 1])
+        write!(f, "{:.3}", ByteSize(self.0).display().iec())
     }
 }
 
@@ -43,25 +38,13 @@ impl FromStr for Bytes {
     type Err = BadUnit;
     /// Reads `4096`, `64K`, `32MiB`, `1.5G`; all units are powers of 1024.
     fn from_str(text: &str) -> Result<Self, BadUnit> {
-        let bad = || BadUnit { text: text.into(), expected: "a size such as 512M or 1.5GiB" };
-        let split = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());
-        let (number, unit) = text.split_at(split);
-        let unit = unit.trim().to_ascii_uppercase();
-        let shift = match unit.trim_end_matches('B').trim_end_matches('I') {
-            "" => 0,
-            "K" => 10,
-            "M" => 20,
-            "G" => 30,
-            "T" => 40,
-            "P" => 50,
-            _ => return Err(bad()),
-        };
-        let number: f64 = number.trim().parse().map_err(|_| bad())?;
-        let bytes = number * (1u64 << shift) as f64;
-        if !(0.0..u64::MAX as f64).contains(&bytes) {
-            return Err(bad());
-        }
-        Ok(Bytes(bytes as u64))
+        let lower = text.trim().to_ascii_lowercase();
+        let bare = lower.trim_end_matches('b').trim_end_matches('i');
+        let unit = if bare.ends_with(['k', 'm', 'g', 't', 'p', 'e']) { "ib" } else { "b" };
+        // The library saturates.
+        let size = format!("{bare}{unit}").parse().ok().filter(|size: &ByteSize| size.0 < u64::MAX);
+        size.map(|size| Bytes(size.0))
+            .ok_or_else(|| BadUnit { text: text.into(), expected: "a size such as 512M or 1.5GiB" })
     }
 }
 
@@ -158,7 +141,8 @@ mod tests {
         assert_eq!("1.5G".parse(), Ok(Bytes(3 << 29)));
         assert_eq!("7".parse(), Ok(Bytes(7)));
         assert!("-1".parse::<Bytes>().is_err());
-        assert!("1X".parse::<Bytes>().is_err());
+        assert!(["1X", "17E", "99999999P", "", "k"].iter().all(|bad| bad.parse::<Bytes>().is_err()));
+        assert_eq!(["64K", "64 kB", " 64kib "].map(|text| text.parse().ok()), [Some(Bytes(64 << 10)); 3]);
     }
 
     #[test]
