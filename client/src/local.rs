@@ -30,7 +30,10 @@ pub fn profile(path: &Path) -> Result<Profile> {
 /// this machine, that host transfers shards without TLS and TCP.
 pub fn profile_and_host(path: &Path) -> Result<(Profile, Host)> {
     let text = read_text(path);
-    let text = text.map_err(|e| Error::local(format!("cannot read profile {}", path.display()), e))?;
+    let text = text.map_err(|e| match e.kind() {
+        io::ErrorKind::InvalidData => Error::Credential(format!("{}: {e}", path.display())),
+        _ => Error::local(format!("cannot read profile {}", path.display()), e),
+    })?;
     let profile = Profile::parse(&text).map_err(|e| Error::Credential(format!("{}: {e}", path.display())))?;
     let host = match up_dir(&text) {
         Some(dir) => Host { net: Arc::new(LocalNet::new(&dir, [])), ..real::client_host() },

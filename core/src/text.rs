@@ -2,6 +2,7 @@
 //!
 //! Every file that a person writes is decoded here, so all of them accept the same forms.
 
+use encoding_rs::{Encoding, UTF_8};
 use std::borrow::Cow;
 
 /// Why bytes are not text.
@@ -10,8 +11,10 @@ pub enum BadText {
     /// It starts like UTF-16 and does not decode.
     #[error("it is truncated or invalid UTF-16; save it as UTF-8")]
     Utf16,
-    /// Binary data, or UTF-32.
-    #[error("it contains NUL bytes, so it is not text; save it as UTF-8")]
+    /// Binary data, UTF-32, or UTF-16 without a byte order mark.
+    #[error(
+        "it contains NUL bytes, so it is not text, or UTF-16 without a byte order mark; save it as UTF-8"
+    )]
     Nul,
     /// A legacy encoding such as Latin-1.
     #[error("line {0} is not valid UTF-8; save the file as UTF-8")]
@@ -23,12 +26,12 @@ const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
 /// Removes the byte order mark and converts UTF-16 to UTF-8. Other bytes are kept, because a list
 /// of file names may be in any encoding.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, [u8]>, BadText> {
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => from_utf16(rest, u16::from_le_bytes)?.into(),
-        [0xfe, 0xff, rest @ ..] => from_utf16(rest, u16::from_be_bytes)?.into(),
-        _ if has_ascii_units(bytes, 1) => from_utf16(bytes, u16::from_le_bytes)?.into(),
-        _ if has_ascii_units(bytes, 0) => from_utf16(bytes, u16::from_be_bytes)?.into(),
-        _ => Cow::from(bytes.strip_prefix(UTF8_BOM).unwrap_or(bytes)),
+    let text = match Encoding::for_bom(bytes) {
+        Some((encoding, mark)) if encoding != UTF_8 => {
+            let text = encoding.decode_without_bom_handling_and_without_replacement(&bytes[mark..]);
+            text.ok_or(BadText::Utf16)?.into_owned().into_bytes().into()
+        }
+        found => Cow::from(&bytes[found.map_or(0, |(_, mark)| mark)..]),
     };
     if text.contains(&0) { Err(BadText::Nul) } else { Ok(text) }
 }
@@ -58,18 +61,6 @@ pub fn trim(line: &[u8]) -> &[u8] {
     str::from_utf8(line).map_or_else(|_| line.trim_ascii(), |line| line.trim().as_bytes())
 }
 
-/// Detects UTF-16 without a byte order mark: most code units have a zero byte at this position.
-fn has_ascii_units(bytes: &[u8], position: usize) -> bool {
-    let (units, odd) = bytes.as_chunks::<2>();
-    odd.is_empty() && units.iter().filter(|unit| unit[position] == 0).count() * 2 > units.len()
-}
-
-fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Vec<u8>, BadText> {
-    let (units, []) = bytes.as_chunks::<2>() else { return Err(BadText::Utf16) };
-    let text: Result<String, _> = char::decode_utf16(units.iter().copied().map(unit)).collect();
-    text.map(String::into_bytes).map_err(|_| BadText::Utf16)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -82,8 +73,10 @@ mod tests {
                 let text = format!("{bom}{}", clean.replace('\n', ending));
                 let little = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
                 let big = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-                for bytes in [text.clone().into_bytes(), little, big] {
-                    assert_eq!(decode_string(&bytes).as_deref(), Ok(clean), "{bytes:?}");
+                assert_eq!(decode_string(text.as_bytes()).as_deref(), Ok(clean), "{text:?}");
+                for bytes in [little, big] as [Vec<u8>; 2] {
+                    let wanted = if bom.is_empty() { Err(&BadText::Nul) } else { Ok(clean) };
+                    assert_eq!(decode_string(&bytes).as_deref(), wanted, "{bytes:?}");
                 }
             }
         }
