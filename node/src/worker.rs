@@ -4,6 +4,7 @@
 use async_trait::async_trait;
 use farshore_core::host::task;
 use farshore_core::limits::{WORKER_PAUSE_MAX_MS, WORKER_PAUSE_MIN_MS};
+use farshore_core::retry::Pauses;
 use futures_util::FutureExt;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -185,7 +186,7 @@ impl Workers {
             worker,
             stop: self.stop_token(),
             statuses: self.statuses.clone(),
-            pause_ms: WORKER_PAUSE_MIN_MS,
+            pauses: pauses(),
             pacer: self.pacer(),
             signals: self.pacer.signals_of(name),
             waiters: Vec::new(),
@@ -232,11 +233,15 @@ impl Drop for Workers {
     }
 }
 
+fn pauses() -> Pauses {
+    Pauses::new(Duration::from_millis(WORKER_PAUSE_MIN_MS), Duration::from_millis(WORKER_PAUSE_MAX_MS))
+}
+
 struct Runner<W> {
     worker: W,
     stop: Stop,
     statuses: StatusTable,
-    pause_ms: u64,
+    pauses: Pauses,
     pacer: Pacer,
     signals: Arc<Signals>,
     waiters: Vec<Waiter>,
@@ -269,8 +274,8 @@ impl<W: Worker> Runner<W> {
                     }
                 }
                 Err(_) => {
-                    self.pause(self.worker.pause_max().min(Duration::from_millis(self.pause_ms))).await;
-                    self.pause_ms = (self.pause_ms * 2).min(WORKER_PAUSE_MAX_MS);
+                    let pause = self.pauses.take().min(self.worker.pause_max());
+                    self.pause(pause).await;
                 }
             }
         }
@@ -314,7 +319,7 @@ impl<W: Worker> Runner<W> {
             Ok(_) => {
                 status.done += 1;
                 status.errors_in_row = 0;
-                self.pause_ms = WORKER_PAUSE_MIN_MS;
+                self.pauses = pauses();
             }
             Err(error) => {
                 status.errors += 1;

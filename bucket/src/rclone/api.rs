@@ -10,6 +10,7 @@ use farshore_core::limits::{
     BUCKET_BACKOFF_MS_MAX, BUCKET_COMPLETE_MS, BUCKET_RETRY_MS, BUCKET_UNREACHABLE_MS, FIRST_CONTACT_MS,
     TRANSFER_POLL_MS,
 };
+use farshore_core::retry::Pauses;
 use farshore_core::transfer::{Direction, Meter};
 use futures_util::TryStreamExt;
 use object_store::client::{HttpError, HttpErrorKind};
@@ -142,7 +143,7 @@ impl Api {
         attempt: impl Fn(Arc<Process>) -> F,
     ) -> Result<Reply> {
         let usual_ms = self.patience_ms.load(Ordering::Relaxed);
-        let mut pause = PAUSE_MIN;
+        let mut pauses = Pauses::new(PAUSE_MIN, Duration::from_millis(BUCKET_BACKOFF_MS_MAX));
         let mut began = Instant::now();
         loop {
             let process = self.process().await?;
@@ -157,6 +158,7 @@ impl Api {
             };
             // A slow transfer must not use up the time for its own retries.
             let has_stalled = result.as_ref().err().and_then(kind_of) == Some(HttpErrorKind::Timeout);
+            let pause = pauses.take();
             if pause == PAUSE_MIN && usual_ms == BUCKET_RETRY_MS && !has_stalled {
                 began = Instant::now();
             }
@@ -165,7 +167,6 @@ impl Api {
                 return result;
             }
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(Duration::from_millis(BUCKET_BACKOFF_MS_MAX));
         }
     }
 

@@ -17,6 +17,7 @@ use crate::remote::ShardOptions;
 use crate::transport::{ESCAPED, RetainUntil, Server, Transport};
 use bytes::Bytes;
 use farshore_core::limits::{BUCKET_BACKOFF_MS_MAX, BUCKET_CLASS_BYTES_MIN, BUCKET_RETRY_MS};
+use farshore_core::retry::Pauses;
 use farshore_core::waits::Wait;
 use http::{Extensions, Method};
 use jiff::Timestamp;
@@ -255,7 +256,8 @@ impl VersionedBucket {
     async fn send(&self, request: HttpRequest) -> io::Result<Bytes> {
         let began = Instant::now();
         let _wait = Wait::for_named(&format!("bucket {}", self.url));
-        let mut pause = Duration::from_millis(100);
+        let mut pauses =
+            Pauses::new(Duration::from_millis(100), Duration::from_millis(BUCKET_BACKOFF_MS_MAX));
         loop {
             match self.exchange(request.clone()).await {
                 Ok(answer) => {
@@ -266,8 +268,7 @@ impl VersionedBucket {
                         && began.elapsed().as_millis() < BUCKET_RETRY_MS.into() => {}
                 Err(why) => return Err(self.error(&io::Error::other(why))),
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(Duration::from_millis(BUCKET_BACKOFF_MS_MAX));
+            tokio::time::sleep(pauses.take()).await;
         }
     }
 
