@@ -5,6 +5,7 @@ use crate::exit::Exit;
 use farshore_core::host::task;
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::SdkTracerProvider;
 use std::fs::File;
 use std::io::IsTerminal as _;
@@ -105,6 +106,7 @@ fn provider(is_service: bool) -> Result<SdkTracerProvider, Exit> {
     farshore_proto::tls::share_cryptography();
     let exporter = opentelemetry_otlp::SpanExporter::builder().with_http().build();
     let exporter = exporter.map_err(|e| Exit::failure(format!("cannot send spans to the collector: {e}")))?;
+    opentelemetry::global::set_text_map_propagator(TraceContextPropagator::new());
     let mut resource = Resource::builder();
     if std::env::var_os("OTEL_SERVICE_NAME").is_none() {
         resource = resource.with_service_name(if is_service { "farshore-node" } else { "farshore" });

@@ -22,7 +22,7 @@ use farshore_proto::join::{self, JoinCode};
 use farshore_proto::profile::Profile;
 use farshore_proto::shard_client::Ranges;
 use farshore_proto::status::{ApiError, ERROR_TRAILER};
-use farshore_proto::{tls, trace, wire};
+use farshore_proto::{tls, wire};
 use prost::Message;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -271,20 +271,15 @@ fn joining_seeds() -> Vec<Vec<u8>> {
     seeds_for(JOINING, &samples.map(String::into_bytes))
 }
 
-const HEADERS: &[Recode] = &[
-    |bytes| Some(IdentityHeader::parse(std::str::from_utf8(bytes).ok()?)?.header().to_str().ok()?.into()),
-    |bytes| Some(trace::header(&trace::read(std::str::from_utf8(bytes).ok()?)?).into()),
-];
+const HEADERS: &[Recode] =
+    &[|bytes| Some(IdentityHeader::parse(std::str::from_utf8(bytes).ok()?)?.header().to_str().ok()?.into())];
 
-/// Decodes the peer identity header and the trace header.
+/// Decodes the peer identity header.
 fn headers(bytes: &[u8]) {
     one_of(HEADERS, settles, bytes);
 }
 
 fn header_seeds() -> Vec<Vec<u8>> {
-    let samples = [
-        "0123456789abcdef-00000000000000ff-0000000000000000",
-        "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01",
-    ];
+    let samples = ["0123456789abcdef-00000000000000ff-0000000000000000"];
     seeds_for(HEADERS, &samples.map(|header| header.as_bytes().to_vec()))
 }
