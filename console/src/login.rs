@@ -44,10 +44,8 @@ pub(crate) fn renew() -> Result<String, Exit> {
 
 pub(crate) fn remove() -> Result<(), Exit> {
     let path = path()?;
-    match std::fs::remove_file(&path) {
-        Err(why) if why.kind() != ErrorKind::NotFound => {
-            Err(Exit::failure(format!("cannot remove {}: {why}", path.display())))
-        }
+    match fs_err::remove_file(&path) {
+        Err(why) if why.kind() != ErrorKind::NotFound => Err(Exit::failure(why)),
         _ => Ok(()),
     }
 }

@@ -52,8 +52,7 @@ impl Systemd {
                 self.control(&["disable", "--now", name]).await?;
                 // It fails for a unit that is not loaded.
                 let _ = self.control(&["reset-failed", name]).await;
-                std::fs::remove_file(&path)
-                    .map_err(|why| Exit::failure(format!("cannot remove {}: {why}", path.display())))?;
+                fs_err::remove_file(&path).map_err(Exit::failure)?;
             }
         }
         Ok(())

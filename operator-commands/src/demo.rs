@@ -58,7 +58,7 @@ pub fn run(args: DemoArgs) -> LocalBoxFuture<'static, Result<u8, Exit>> {
             None => {
                 let tree = work.path.join("source");
                 std::fs::create_dir_all(&tree).map_err(Exit::failure)?;
-                dataset::generate(&tree)?;
+                dataset::generate(&tree).map_err(Exit::failure)?;
                 dataset::settle().await;
                 tree
             }
@@ -88,7 +88,7 @@ pub fn run(args: DemoArgs) -> LocalBoxFuture<'static, Result<u8, Exit>> {
 
 async fn run_steps(steps: &mut Steps, work: &Path, source: &Path) -> Result<(), Exit> {
     let shape = Shape { regions: 3, nodes_per_region: 2, grace: GRACE.into() };
-    let extent = dataset::measure(source)?;
+    let extent = dataset::measure(source).map_err(Exit::failure)?;
     steps.begun = Instant::now();
     let mut cluster = DevCluster::start(&work.join("cluster"), &shape).await?;
     let client = cluster.client().await?;
@@ -195,7 +195,7 @@ async fn restore_and_compare(
     let snapshot = repository.resolve(id.to_string().as_bytes(), &Default::default()).await?.0;
     let summary = Restore::new(repository, &snapshot, &into).path(tree).run().await?;
     steps.step(what, format!("{} files, {}", summary.files, Bytes(summary.bytes)), summary.problems == 0);
-    let differences = dataset::differences(tree, &into, 5)?;
+    let differences = dataset::differences(tree, &into, 5).map_err(Exit::failure)?;
     differences.iter().for_each(|line| println!("     {line}"));
     let result =
         if differences.is_empty() { "identical: bytes, modes, owners, times, links" } else { "DIFFERENT" };
@@ -207,7 +207,7 @@ async fn restore_and_compare(
 fn create_new_tree(work: &Path) -> Result<PathBuf, Exit> {
     let tree = work.join("new");
     std::fs::create_dir_all(&tree).map_err(Exit::failure)?;
-    dataset::add_something(&tree)?;
+    dataset::add_something(&tree).map_err(Exit::failure)?;
     Ok(tree)
 }
 

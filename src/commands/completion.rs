@@ -9,8 +9,7 @@ use std::path::Path;
 pub fn run(args: CompletionArgs) -> Result<u8, Exit> {
     let mut command = <Cli as clap::CommandFactory>::command();
     if let Some(dir) = args.man {
-        std::fs::create_dir_all(&dir)
-            .map_err(|e| Exit::failure(format!("cannot create {}: {e}", dir.display())))?;
+        fs_err::create_dir_all(&dir).map_err(Exit::failure)?;
         command = command.disable_help_subcommand(true);
         command.build();
         write_pages(command, &dir)

@@ -8,10 +8,10 @@ use crate::output::progress::Notices;
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::dump::{Archive, Dump};
 use farshore_client::error::Error;
-use farshore_core::os::{self, OpenOptionsExt};
+use farshore_core::os;
 use std::fs::File;
 use std::io::{self, ErrorKind, IsTerminal as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use tokio::io::BufWriter;
 
 /// Size of the output buffer, which batches small entries.
@@ -101,25 +101,13 @@ async fn into_file(dump: Dump, archive: Archive, target: &Path, notices: &Notice
         let file = write(dump, archive, file, notices).await.map_err(describe)?;
         return sync(&file).await.map_err(failed);
     }
-    let name = target.file_name().ok_or_else(|| failed(ErrorKind::InvalidInput.into()))?;
-    let mut temp_name = name.to_owned();
-    temp_name.push(format!(".{}.part", std::process::id()));
-    let part = TempFile(target.with_file_name(temp_name));
+    let dir = target.parent().ok_or_else(|| failed(ErrorKind::InvalidInput.into()))?;
     // The saved mode would not do: a private directory may have been all that protected the file.
-    let file = File::options().write(true).create_new(true).mode(0o600).open(&part.0).map_err(failed)?;
+    let part = tempfile::Builder::new().suffix(".part").make_in(dir, |new| os::create_private(new, true));
+    let (file, part) = part.map_err(failed)?.into_parts();
     let file = write(dump, archive, file, notices).await.map_err(describe)?;
     file.sync_all().await.map_err(failed)?;
-    os::replace(&part.0, target).map_err(failed)
-}
-
-/// A temporary file that is removed unless it was renamed.
-struct TempFile(PathBuf);
-
-impl Drop for TempFile {
-    fn drop(&mut self) {
-        // After the rename this fails harmlessly.
-        let _ = std::fs::remove_file(&self.0);
-    }
+    os::replace(&part, target).map_err(failed)
 }
 
 enum Failed {

@@ -82,8 +82,8 @@ async fn is_of_export(disk: &dyn Disk, path: &str) -> io::Result<bool> {
 /// Also removes the directory, if that leaves it empty and it is no mount point.
 pub(crate) fn remove_all<'a>(dir: &Path, names: impl Iterator<Item = &'a str>) -> Result<(), Exit> {
     for path in names.map(|name| dir.join(name)).filter(|path| path.exists()) {
-        let removed = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
-        removed.map_err(|why| Exit::failure(format!("cannot remove {}: {why}", path.display())))?;
+        let removed = if path.is_dir() { fs_err::remove_dir_all(&path) } else { fs_err::remove_file(&path) };
+        removed.map_err(Exit::failure)?;
     }
     let _ = fs::remove_dir(dir);
     Ok(())

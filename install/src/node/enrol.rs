@@ -36,7 +36,7 @@ pub fn authority(dir: &Path) -> Result<Authority, Exit> {
 pub fn check_writable(beside: &Path) -> Result<(), Exit> {
     let trial = beside.with_extension("trial");
     write(&trial, "", true)?;
-    fs::remove_file(&trial).map_err(|e| Exit::failure(format!("cannot remove {}: {e}", trial.display())))
+    fs_err::remove_file(&trial).map_err(Exit::failure)
 }
 
 /// Reads the join code from the arguments, the terminal or standard input.

@@ -39,7 +39,7 @@ async fn write_files(args: &NodeJoinArgs, store: Option<&Store>) -> Result<(), E
     let dir = args.write.clone().unwrap_or_else(|| CONFIG_DIR.into());
     let path = dir.join("node.toml");
     let key = read_key(&dir)?;
-    fs::create_dir_all(&dir).map_err(|e| Exit::failure(format!("cannot create {}: {e}", dir.display())))?;
+    fs_err::create_dir_all(&dir).map_err(Exit::failure)?;
     check_writable(&path)?;
     let is_new = key.is_none();
     let joined = redeem(&read_code(&args.code)?, key).await?;

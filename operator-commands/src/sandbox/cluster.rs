@@ -143,8 +143,7 @@ impl DevCluster {
     /// Wipes a stopped node's disk. Its Raft log and vote are gone, so it also gets a new identity.
     pub(crate) fn replace_disk(&mut self, at: usize) -> Result<(), Exit> {
         let data = node_dir(&self.dir, &self.nodes[at].name).join("data");
-        fs::remove_dir_all(&data)
-            .map_err(|e| Exit::failure(format!("cannot remove {}: {e}", data.display())))?;
+        fs_err::remove_dir_all(&data).map_err(Exit::failure)?;
         setup::renew_identity(&self.dir, &self.nodes[at].name)?;
         Ok(())
     }

@@ -1,14 +1,13 @@
 //! Test data for `demo`: generates and compares file trees. The
 //! comparison shares no code with restore.
 
-use crate::exit::Exit;
 use farshore_core::units::Bytes;
+use fs_err::{self as fs, os::unix::fs::symlink};
 use rustix::fs::{AtFlags, CWD, FileType, Stat, Timespec, Timestamps, statat, utimensat};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::fs;
-use std::io::{Read, Write};
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::io::{self, Read};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -25,10 +24,6 @@ impl fmt::Display for TreeSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} files, {}", self.files, Bytes(self.bytes))
     }
-}
-
-fn failed<'a>(verb: &'a str, path: &'a Path) -> impl FnOnce(std::io::Error) -> Exit + 'a {
-    move |e| Exit::failure(format!("cannot {verb} {}: {e}", path.display()))
 }
 
 /// A small deterministic generator (xorshift64*, Vigna 2016).
@@ -64,11 +59,11 @@ impl Rng {
 
 /// Writes a tree of a few hundred files: text and noise, small and large, links, odd modes, old
 /// times, odd names.
-pub(crate) fn generate(root: &Path) -> Result<(), Exit> {
+pub(crate) fn generate(root: &Path) -> io::Result<()> {
     let mut rng = Rng(0x00fa_25b0_7e5e_ed01);
     for dir in 0..12 {
         let dir = root.join(format!("folder-{dir:02}")).join(if dir % 3 == 0 { "deep/er" } else { "docs" });
-        fs::create_dir_all(&dir).map_err(failed("create", &dir))?;
+        fs::create_dir_all(&dir)?;
         for file in 0..30 {
             let len = (rng.next() % 40_000) as usize;
             let bytes = if file % 2 == 0 { rng.text(len) } else { rng.noise(len) };
@@ -78,16 +73,16 @@ pub(crate) fn generate(root: &Path) -> Result<(), Exit> {
         put(&big, &rng.noise(4 << 20), 0o600, 1_600_000_000)?;
         put(&dir.join("empty"), b"", 0o444, 1)?;
         put(&dir.join("name with \n newline and \u{fc}"), b"odd", 0o755, 1_700_000_000)?;
-        symlink("video.bin", dir.join("link")).map_err(failed("link", &dir))?;
-        fs::hard_link(&big, dir.join("hard link")).map_err(failed("link", &dir))?;
+        symlink("video.bin", dir.join("link"))?;
+        fs::hard_link(&big, dir.join("hard link"))?;
     }
     let copy = root.join("copy of the first video");
-    fs::copy(root.join("folder-00/deep/er/video.bin"), &copy).map_err(failed("copy", &copy))?;
+    fs::copy(root.join("folder-00/deep/er/video.bin"), &copy)?;
     Ok(())
 }
 
 /// Writes a file that no snapshot has yet.
-pub(crate) fn add_something(root: &Path) -> Result<(), Exit> {
+pub(crate) fn add_something(root: &Path) -> io::Result<()> {
     let mut rng = Rng(0x0ed1_7000_0000_0001);
     put(&root.join("written while a region was down.txt"), &rng.text(200_000), 0o644, 1_750_000_000)
 }
@@ -98,16 +93,16 @@ pub(crate) async fn settle() {
     tokio::time::sleep(Duration::from_millis(2_100)).await;
 }
 
-fn put(path: &Path, bytes: &[u8], mode: u32, mtime: i64) -> Result<(), Exit> {
-    fs::write(path, bytes).map_err(failed("write", path))?;
-    fs::set_permissions(path, fs::Permissions::from_mode(mode)).map_err(failed("chmod", path))?;
+fn put(path: &Path, bytes: &[u8], mode: u32, mtime: i64) -> io::Result<()> {
+    fs::write(path, bytes)?;
+    fs::set_permissions(path, PermissionsExt::from_mode(mode))?;
     let time = Timespec { tv_sec: mtime, tv_nsec: 123_456_789 };
     let times = Timestamps { last_access: time, last_modification: time };
-    utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW).map_err(|e| failed("set time of", path)(e.into()))
+    Ok(utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
 /// Counts the regular files of a tree, without following links.
-pub(crate) fn measure(root: &Path) -> Result<TreeSize, Exit> {
+pub(crate) fn measure(root: &Path) -> io::Result<TreeSize> {
     let mut files = walk(root)?;
     files.retain(|_, stat| FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile);
     Ok(TreeSize { files: files.len() as u64, bytes: files.values().map(|stat| stat.st_size as u64).sum() })
@@ -115,7 +110,7 @@ pub(crate) fn measure(root: &Path) -> Result<TreeSize, Exit> {
 
 /// Every difference between two trees: kind, contents, mode, owner, time in nanoseconds, link
 /// target, which names are hard links of each other. At most `limit` lines.
-pub(crate) fn differences(wanted: &Path, found: &Path, limit: usize) -> Result<Vec<String>, Exit> {
+pub(crate) fn differences(wanted: &Path, found: &Path, limit: usize) -> io::Result<Vec<String>> {
     let a = walk(wanted)?;
     let b = walk(found)?;
     let links_a = link_groups(&a);
@@ -141,17 +136,15 @@ pub(crate) fn differences(wanted: &Path, found: &Path, limit: usize) -> Result<V
     Ok(lines)
 }
 
-fn walk(root: &Path) -> Result<BTreeMap<PathBuf, Stat>, Exit> {
+fn walk(root: &Path) -> io::Result<BTreeMap<PathBuf, Stat>> {
     let mut found = BTreeMap::new();
     let mut todo = vec![PathBuf::new()];
     while let Some(dir) = todo.pop() {
         let full = root.join(&dir);
-        for entry in fs::read_dir(&full).map_err(failed("list", &full))? {
-            let entry = entry.map_err(failed("list", &full))?;
-            let name = dir.join(entry.file_name());
+        for entry in fs::read_dir(&full)? {
+            let name = dir.join(entry?.file_name());
             let path = root.join(&name);
-            let stat =
-                statat(CWD, &path, AtFlags::SYMLINK_NOFOLLOW).map_err(|e| failed("stat", &path)(e.into()))?;
+            let stat = statat(CWD, &path, AtFlags::SYMLINK_NOFOLLOW)?;
             if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
                 todo.push(name.clone());
             }
@@ -174,7 +167,7 @@ fn link_groups(tree: &BTreeMap<PathBuf, Stat>) -> BTreeMap<PathBuf, PathBuf> {
         .collect()
 }
 
-fn difference(a_path: &Path, a: &Stat, b_path: &Path, b: &Stat) -> Result<Option<String>, Exit> {
+fn difference(a_path: &Path, a: &Stat, b_path: &Path, b: &Stat) -> io::Result<Option<String>> {
     if a.st_mode != b.st_mode {
         return Ok(Some(format!("mode {:o}, not {:o}", b.st_mode, a.st_mode)));
     }
@@ -186,25 +179,21 @@ fn difference(a_path: &Path, a: &Stat, b_path: &Path, b: &Stat) -> Result<Option
     }
     let same = match FileType::from_raw_mode(a.st_mode) {
         FileType::RegularFile => a.st_size == b.st_size && same_bytes(a_path, b_path)?,
-        FileType::Symlink => {
-            let target = |p: &Path| fs::read_link(p).map_err(failed("read", p));
-            target(a_path)? == target(b_path)?
-        }
+        FileType::Symlink => fs::read_link(a_path)? == fs::read_link(b_path)?,
         FileType::CharacterDevice | FileType::BlockDevice => a.st_rdev == b.st_rdev,
         _ => true,
     };
     Ok((!same).then(|| "contents differ".into()))
 }
 
-fn same_bytes(a: &Path, b: &Path) -> Result<bool, Exit> {
-    let open = |p: &Path| fs::File::open(p).map_err(failed("open", p));
-    let mut x = open(a)?;
-    let mut y = open(b)?;
+fn same_bytes(a: &Path, b: &Path) -> io::Result<bool> {
+    let mut x = fs::File::open(a)?;
+    let mut y = fs::File::open(b)?;
     let mut left = vec![0u8; 1 << 18];
     let mut right = vec![0u8; 1 << 18];
     loop {
-        let len = fill(&mut x, &mut left).map_err(failed("read", a))?;
-        if len != fill(&mut y, &mut right).map_err(failed("read", b))? || left[..len] != right[..len] {
+        let len = fill(&mut x, &mut left)?;
+        if len != fill(&mut y, &mut right)? || left[..len] != right[..len] {
             return Ok(false);
         }
         if len == 0 {
@@ -213,7 +202,7 @@ fn same_bytes(a: &Path, b: &Path) -> Result<bool, Exit> {
     }
 }
 
-fn fill(file: &mut fs::File, buffer: &mut [u8]) -> std::io::Result<usize> {
+fn fill(file: &mut fs::File, buffer: &mut [u8]) -> io::Result<usize> {
     let mut len = 0;
     while len < buffer.len() {
         match file.read(&mut buffer[len..])? {

@@ -115,10 +115,8 @@ pub(crate) fn reset_data_dir(dir: &Path, member: Option<&Member>, node: &Node) -
 
 /// Does not follow symbolic links.
 fn remove_tree(path: &Path) -> Result<(), Error> {
-    match std::fs::remove_dir_all(path) {
-        Err(why) if why.kind() != std::io::ErrorKind::NotFound => {
-            Err(Error::failure(format!("cannot remove {}: {why}", path.display())))
-        }
+    match fs_err::remove_dir_all(path) {
+        Err(why) if why.kind() != std::io::ErrorKind::NotFound => Err(Error::failure(why)),
         _ => Ok(()),
     }
 }

@@ -169,8 +169,7 @@ async fn write(dir: &Path, state: &State, member: &Member) -> Result<(), Error> 
 /// A command and its cluster may do this at once, and would share the temp file of an atomic write. A torn
 /// checksum only has the files written again.
 fn record_written(path: &Path, checksum: &str) -> Result<(), Error> {
-    std::fs::write(path, checksum)
-        .map_err(|why| Error::failure(format!("cannot write {}: {why}", path.display())))
+    fs_err::write(path, checksum).map_err(Error::failure)
 }
 
 /// Renews the note, the reader and the specification in the data directory of a node that `setup` has installed.

@@ -161,10 +161,8 @@ impl<'a> JobState<'a> {
 
     pub(crate) fn lift(self, hold: Hold) -> Result<(), Exit> {
         let path = hold.path(self.dir, self.job.id());
-        match std::fs::remove_file(&path) {
-            Err(why) if path.exists() => {
-                Err(Exit::failure(format!("cannot remove {}: {why}", path.display())))
-            }
+        match fs_err::remove_file(&path) {
+            Err(why) if path.exists() => Err(Exit::failure(why)),
             _ => Ok(()),
         }
     }

@@ -22,8 +22,7 @@ impl Request {
 
     pub fn submit(&self) -> Result<(), Exit> {
         self.0.parent().map_or(Ok(()), files::make_dir)?;
-        std::fs::write(&self.0, "")
-            .map_err(|why| Exit::failure(format!("cannot write {}: {why}", self.0.display())))
+        fs_err::write(&self.0, "").map_err(Exit::failure)
     }
 
     /// A request that cannot be removed does not count, or it would be served forever.

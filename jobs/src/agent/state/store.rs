@@ -9,11 +9,10 @@ use crate::exit::Exit;
 use farshore_client::time_zone::time_zone;
 use farshore_core::os::{self, OpenOptionsExt};
 use farshore_core::topology::Name;
-use farshore_sdk::files::make_dir;
+use farshore_sdk::files::{self, make_dir};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
@@ -81,7 +80,7 @@ impl Record {
 
 /// Whether an agent has the state directory.
 pub fn is_claimed(dir: &Path) -> bool {
-    farshore_sdk::files::is_locked(&dir.join("lock"))
+    files::is_locked(&dir.join("lock"))
 }
 
 /// Reads the records without the lock.
@@ -239,18 +238,10 @@ fn is_restored(file: &Path, is_running: bool) -> bool {
 
 /// Saves the state. On failure it logs the error, and the agent continues from memory.
 fn save(file: &Path, jobs: &BTreeMap<Name, Record>) {
-    if let Err(error) = write(file, jobs) {
-        tracing::error!(%error, file = %file.display(), "cannot save the agent's state");
+    let text = serde_json::to_string_pretty(jobs).expect("names are strings");
+    if let Err(error) = files::write(file, &text, false) {
+        tracing::error!(error = %error.message, "cannot save the agent's state");
     }
-}
-
-fn write(file: &Path, jobs: &BTreeMap<Name, Record>) -> std::io::Result<()> {
-    let new = file.with_extension("new");
-    let mut open = File::create(&new)?;
-    open.write_all(&serde_json::to_vec_pretty(jobs)?)?;
-    open.sync_all()?;
-    drop(open);
-    os::replace(&new, file)
 }
 
 #[cfg(test)]
