@@ -44,7 +44,7 @@ pub(crate) async fn configure(
         return Ok((builder, tried));
     }
     tried += &format!("; {}", profile.describe());
-    let settings = settings.and_then(|settings| Source::of(&settings).map(|_| settings));
+    let settings = settings.and_then(|settings| Source::of(&profile, &settings).map(|_| settings));
     match settings {
         Ok(settings) => {
             let endpoint = if has(Endpoint) { None } else { settings.get("endpoint_url") };
@@ -143,15 +143,12 @@ enum Source {
 }
 
 impl Source {
-    fn of(settings: &Settings) -> Result<Self, String> {
+    fn of(profile: &Profile, settings: &Settings) -> Result<Self, String> {
         let get = |key: &str| settings.get(key).cloned();
-        let indirect =
-            ["role_arn", "sso_session", "sso_start_url"].into_iter().find(|key| get(key).is_some());
-        if let Some(key) = indirect {
-            return Err(format!(
-                "{key} is not supported; use a second profile with \
-                 `credential_process = aws configure export-credentials --profile NAME`"
-            ));
+        if ["role_arn", "sso_session", "sso_start_url"].into_iter().any(|key| get(key).is_some()) {
+            // A login with SSO needs this command anyway.
+            let name = os::quote(&profile.name);
+            return Ok(Source::Process(format!("aws configure export-credentials --profile {name}")));
         }
         match (get("aws_access_key_id"), get("aws_secret_access_key"), get("credential_process")) {
             (Some(key_id), Some(secret_key), _) => {
@@ -211,7 +208,7 @@ struct ProfileCredentials {
 
 impl ProfileCredentials {
     async fn load(&self) -> Result<AwsCredential, String> {
-        match Source::of(&self.profile.read().await?)? {
+        match Source::of(&self.profile, &self.profile.read().await?)? {
             Source::Keys(keys) => Ok(keys),
             Source::Process(command) => run_process(&command, &self.env).await,
         }

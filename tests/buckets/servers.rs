@@ -112,7 +112,13 @@ sso_session = company
     assert_eq!(signer(&[("AWS_PROFILE", "tool")]), "printed us-east-1");
     assert_eq!(signer(&KEYS), "from-env us-east-1");
     assert!(diagnose(&cluster, &[("AWS_PROFILE", "typo")]).ends_with("it does not exist (STORE_DOWN)"));
-    assert!(diagnose(&cluster, &[("AWS_PROFILE", "sso")]).contains("sso_session is not supported"));
+    let script = r#"#!/bin/sh
+echo "{\"AccessKeyId\": \"$2-$4\", \"SecretAccessKey\": \"s\"}"
+"#;
+    fs::write(aws.join("aws"), script).unwrap();
+    fs::set_permissions(aws.join("aws"), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+    let path = format!("{}:/usr/bin:/bin", aws.display());
+    assert_eq!(signer(&[("AWS_PROFILE", "sso"), ("PATH", &path)]), "export-credentials-sso us-east-1");
 }
 
 #[test]
