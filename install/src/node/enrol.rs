@@ -7,7 +7,6 @@ use farshore_proto::join::{BadCode, JoinCode, JoinError, Joined, join};
 use farshore_proto::pki::{Authority, NewKey};
 use farshore_proto::profile::Profile;
 use farshore_sdk::files::{read_pem, write};
-use std::fs;
 use std::io::{BufRead as _, IsTerminal as _, Read as _};
 use std::path::Path;
 use std::time::Duration;

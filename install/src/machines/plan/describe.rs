@@ -91,7 +91,7 @@ impl Plan {
         }
         let mut lines = growth::describe_recoding(&growth::predict(client, &changes, &added).await?);
         if !changes.is_empty() {
-            let moves = client.operator()?.plan(&changes, true, &added).await?;
+            let moves = client.operator()?.plan(&changes, &added).await?;
             let cost = Some(moves.price_micros)
                 .filter(|micros| *micros > 0)
                 .map(|micros| format!(", for {}", money(micros)));
