@@ -5,7 +5,7 @@ use object_store::client::{
     CryptoProvider, DigestAlgorithm, DigestContext, HmacContext, Signer, SigningAlgorithm,
 };
 use object_store::{Error, Result};
-use ring::hmac;
+use aws_lc_rs::hmac;
 
 /// An HMAC that sorts the metadata lines of its input first.
 #[derive(Debug)]

@@ -1,8 +1,6 @@
 //! Chooses rustls's crypto provider.
 
-/// The cryptography of every TLS connection. It has no post-quantum key exchange, which would take a
-/// second crypto library. Backup data does not rely on TLS: the client has encrypted it already.
-#[expect(deprecated, reason = "rustls deprecates ring for its lack of post-quantum algorithms")]
+/// The cryptography of every TLS connection.
 pub fn crypto_provider() -> rustls::crypto::CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    rustls::crypto::aws_lc_rs::default_provider()
 }

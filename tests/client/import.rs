@@ -27,7 +27,7 @@ esac
 const TIME: &str = "2019-06-01T12:00:00Z";
 
 fn hash(bytes: impl AsRef<[u8]>) -> String {
-    hex(ring::digest::digest(&ring::digest::SHA256, bytes.as_ref()).as_ref())
+    hex(aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, bytes.as_ref()).as_ref())
 }
 
 fn file(name: &str, text: &str) -> Value {

@@ -80,7 +80,7 @@ const HOMES: [(&str, &[&str]); 36] = [
         ],
     ),
     ("prost", &["proto/", "fuzz/src/"]),
-    ("ring", &["client/src/crypto/", "bucket/src/", "sdk/src/up/rescue.rs", "src/commands/import/format.rs"]),
+    ("aws_lc_rs", &["client/src/crypto/", "bucket/src/", "sdk/src/up/rescue.rs", "src/commands/import/format.rs"]),
     ("aes", &["src/commands/import/format.rs"]),
     ("argon2", &["client/src/crypto/"]),
     ("x25519_dalek", &["client/src/crypto/exchange.rs"]),

@@ -11,7 +11,7 @@ use http::header::{AUTHORIZATION, CONTENT_LENGTH, USER_AGENT};
 use object_store::aws::AwsCredential;
 use object_store::client::{HttpError, HttpRequest};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
-use ring::{digest, hmac};
+use aws_lc_rs::{digest, hmac};
 use std::collections::BTreeMap;
 
 /// The characters that a signature expects to be escaped.

@@ -2,7 +2,7 @@
 //! derived from the salt and used only once.
 
 use crate::error::Error;
-use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 
 /// Length of the random salt that precedes every sealed message.
 pub(crate) const SALT_BYTES: usize = 16;

@@ -2,7 +2,7 @@
 
 use super::aead::{self, SALT_BYTES, message_key};
 use super::keys::RepoKeys;
-use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use zeroize::Zeroizing;
 
 pub(crate) struct BlockKeys {

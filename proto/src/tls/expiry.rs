@@ -31,7 +31,7 @@ impl Expiry {
             webpki::EndEntityCert::try_from(&chain[0]).map_err(|e| TlsError::Credentials(e.to_string()))?;
         let (begins_ms, ends_ms) = validity_ms(&chain[0])?.into_inner();
         let while_valid = UnixTime::since_unix_epoch(Duration::from_millis(begins_ms));
-        let algorithms = &[webpki::ring::ECDSA_P256_SHA256][..];
+        let algorithms = &[webpki::aws_lc_rs::ECDSA_P256_SHA256][..];
         let usage = webpki::KeyUsage::client_auth();
         let mut authority_ends_ms = None;
         for authority in certificates(&credentials.ca_pem, "authority certificate")? {

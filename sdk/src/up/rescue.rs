@@ -2,7 +2,7 @@
 
 use farshore_client::files::own::RESCUE_FILES;
 use farshore_core::id::hex;
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 
 const READER: &str = include_str!("rescue/reader/farshore_reader.py");
 

@@ -268,7 +268,7 @@ pub fn open_blob(
         0 => body.to_vec(),
         length => zstd::bulk::decompress(body, length as usize).map_err(|e| e.to_string())?,
     };
-    if ring::digest::digest(&ring::digest::SHA256, &plain).as_ref() != id.0 {
+    if aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &plain).as_ref() != id.0 {
         return Err("its hash does not match".into());
     }
     Ok(plain)
