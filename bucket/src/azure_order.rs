@@ -1,11 +1,11 @@
 //! Signs a request's headers in Azure's order, which has `_` before the digits. `object_store` sorts
 //! them by byte, and reveals the account's key only to its cryptography.
 
+use aws_lc_rs::hmac;
 use object_store::client::{
     CryptoProvider, DigestAlgorithm, DigestContext, HmacContext, Signer, SigningAlgorithm,
 };
 use object_store::{Error, Result};
-use aws_lc_rs::hmac;
 
 /// An HMAC that sorts the metadata lines of its input first.
 #[derive(Debug)]

@@ -11,9 +11,8 @@ use std::fs::File;
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
-use tracing_subscriber::filter::{FilterExt, LevelFilter, Targets, filter_fn};
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::writer::{BoxMakeWriter, OptionalWriter};
-use tracing_subscriber::layer::Filter;
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{EnvFilter, Layer, Registry, fmt};
 
@@ -66,16 +65,13 @@ fn lines(writer: BoxMakeWriter, has_colours: bool) -> Result<Box<dyn Layer<Regis
     }
 }
 
-fn filter(verbose: u8, is_service: bool) -> impl Filter<Registry> {
+fn filter(verbose: u8, is_service: bool) -> EnvFilter {
     let default = match (is_service, verbose) {
         (_, 2..) => "debug,h2=info,hyper=info,rustls=info,tower=info",
         (true, _) | (_, 1) => "info,openraft=error",
         _ => "off",
     };
-    let filter = EnvFilter::try_from_env("FARSHORE_LOG").unwrap_or_else(|_| EnvFilter::new(default));
-    let shows_all = verbose > 1 || std::env::var_os("FARSHORE_LOG").is_some();
-    let floods = filter_fn(move |event| shows_all || !is_failed_replication_call(event));
-    filter.and(floods.with_max_level_hint(LevelFilter::TRACE))
+    EnvFilter::try_from_env("FARSHORE_LOG").unwrap_or_else(|_| EnvFilter::new(default))
 }
 
 /// Names the directory of the cluster whose nodes run in this process.
@@ -93,12 +89,6 @@ fn node_log() -> OptionalWriter<File> {
         File::options().create(true).append(true).open(path).ok()
     };
     NODES_DIR.get().and_then(open).into()
-}
-
-/// We log an unreachable node once. openraft logs every failed call, several times a second. Its
-/// other errors there have no field of this name.
-fn is_failed_replication_call(event: &tracing::Metadata<'_>) -> bool {
-    event.target() == "openraft::replication" && event.fields().field("err").is_some()
 }
 
 /// Must be called before the Tokio runtime starts, because the exporter's HTTP client has its own.

@@ -84,8 +84,6 @@ mutants! {
         "A replica casts a vote before the vote is durable.";
     StaleRead, "stale-read", "agree",
         "A leader confirms a read without asking a majority whether it still leads.";
-    LeadOn, "lead-on", "agree",
-        "A restarted leader resumes leading before it has recovered its commit index.";
     TimeBackwards, "time-backwards", "locked",
         "Catalogue time follows the leader's clock, even backwards.";
     OwnClock, "own-clock", "locked",

@@ -23,10 +23,11 @@ use farshore_node::raft::encoding::{
     MESSAGE_VERSION, Payload, open_asked, open_message, open_reply, seal_asked, seal_message, seal_reply,
 };
 use farshore_node::raft::mark;
-use farshore_node::raft::types::{Entry, LogId, SnapshotMeta, StoredMembership, Vote};
+use farshore_node::raft::messages::{Appended, open_vote_request, seal_vote_request};
+use farshore_node::raft::types::{Entry, LogId, SnapshotMeta, StoredMembership, Types, Vote};
 use farshore_node::rpc::raft::is_append;
 use farshore_node::store::Entry as IndexEntry;
-use openraft::raft::{AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse, VoteResponse};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -71,12 +72,18 @@ const MESSAGES: &[Recode] = &[
     message::<Option<LogId>>,
     message::<StoredMembership>,
     message::<(Vote, SnapshotMeta)>,
-    message::<VoteRequest<u64>>,
-    message::<VoteResponse<u64>>,
-    message::<AppendEntriesResponse<u64>>,
+    vote_request,
+    message::<VoteResponse<Types>>,
+    message::<Appended>,
     message::<Vote>,
     second_reply,
+    message::<TransferLeaderRequest<Types>>,
+    message::<TransferLeaderResponse<Types>>,
 ];
+
+fn vote_request(bytes: &[u8]) -> Option<Vec<u8>> {
+    Some(seal_vote_request(&open_vote_request(bytes).ok()?).into())
+}
 
 fn messages(bytes: &[u8]) {
     one_of(MESSAGES, settles, bytes);

@@ -20,9 +20,10 @@ use farshore_node::kv::{RealKv, record};
 use farshore_node::raft::encoding::Payload;
 use farshore_node::raft::log::LogStore;
 use farshore_node::raft::machine::Machine;
+use farshore_node::raft::types::LeaderId;
 use farshore_node::raft::types::{Entry, LogId};
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
-use openraft::{CommittedLeaderId, EntryPayload, RaftSnapshotBuilder};
+use openraft::{EntryPayload, RaftSnapshotBuilder};
 use roaring::RoaringTreemap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -105,7 +106,7 @@ impl Node {
         self.next += entries.len() as u64;
         self.log.blocking_append(entries.clone()).await.expect("append");
         self.log.save_committed(Some(id(self.next - 1))).await.expect("commit point");
-        let replies = self.machine.apply(entries).await.expect("apply");
+        let replies = self.machine.apply_all(&entries).expect("apply");
         replies.iter().for_each(|reply| assert!(!matches!(reply, Reply::Refused(_)), "{reply:?}"));
         if self.next - self.image_at > self.snapshot_logs {
             self.machine.get_snapshot_builder().await.build_snapshot().await.expect("image");
@@ -150,7 +151,7 @@ impl Node {
 }
 
 fn id(index: u64) -> LogId {
-    LogId::new(CommittedLeaderId::new(1, 1), index)
+    LogId::new(LeaderId { term: 1, node_id: 1 }, index)
 }
 
 /// The shard index of one node: one shard of each pack.

@@ -95,7 +95,6 @@ pub fn bound(mutant: Mutant) -> Bound {
         }
         Mutant::ReopenEnded => (Place::Pinned("late-opening"), 60),
         Mutant::RenameBeforeSync | Mutant::StaleRead | Mutant::IgnoreExpiry => storm(300),
-        Mutant::LeadOn => (Place::Pinned("lead-on"), 60),
         Mutant::RenewEnding => (Place::Pinned("renew-ending"), 60),
         Mutant::GiveUpAtOnce => (Place::Pinned("give-up-at-once"), 60),
         Mutant::RetireFull | Mutant::RecordUnread | Mutant::ColdWrites | Mutant::RecodeDropsFirst => {

@@ -50,7 +50,7 @@ const HOMES: [(&str, &[&str]); 36] = [
             "bucket/src/address.rs",
         ],
     ),
-    ("openraft", &["node/src/raft/", "node/src/rpc/raft.rs", "cli-io/src/trace.rs", "fuzz/src/node.rs"]),
+    ("openraft", &["node/src/raft/", "node/src/rpc/raft.rs", "fuzz/src/node.rs"]),
     // The simulator and the fuzzer play unauthenticated peers with their own TLS setup.
     (
         "rustls",
@@ -80,7 +80,10 @@ const HOMES: [(&str, &[&str]); 36] = [
         ],
     ),
     ("prost", &["proto/", "fuzz/src/"]),
-    ("aws_lc_rs", &["client/src/crypto/", "bucket/src/", "sdk/src/up/rescue.rs", "src/commands/import/format.rs"]),
+    (
+        "aws_lc_rs",
+        &["client/src/crypto/", "bucket/src/", "sdk/src/up/rescue.rs", "src/commands/import/format.rs"],
+    ),
     ("aes", &["src/commands/import/format.rs"]),
     ("argon2", &["client/src/crypto/"]),
     ("x25519_dalek", &["client/src/crypto/exchange.rs"]),
@@ -252,12 +255,6 @@ fn modules_use_only_those_below() {
     report(faults);
 }
 
-/// Sibling modules that import each other, and why they must.
-const INHERENT_CYCLES: [(&str, &str); 1] = [(
-    "node/src/raft/snapshot node/src/raft/types",
-    "openraft's type configuration names the snapshot type, which holds openraft's log ids",
-)];
-
 /// The module path of a source file, starting with its crate's source folder.
 fn module_of(name: &str) -> Vec<String> {
     let (folder, rest) = name.split_at(crate_of(name).0.len());
@@ -320,7 +317,7 @@ fn sibling_imports() -> BTreeMap<String, BTreeSet<String>> {
 }
 
 #[test]
-fn import_cycles_are_inherent() {
+fn siblings_do_not_import_each_other() {
     let imports = sibling_imports();
     let reachable = |from: &String| {
         let mut seen = BTreeSet::<&String>::new();
@@ -335,7 +332,7 @@ fn import_cycles_are_inherent() {
         members.map(String::as_str).collect::<Vec<_>>().join(" ")
     };
     let cycles: BTreeSet<_> = imports.keys().map(cycle_of).filter(|cycle| !cycle.is_empty()).collect();
-    assert_eq!(cycles, INHERENT_CYCLES.iter().map(|(cycle, _)| cycle.to_string()).collect());
+    assert_eq!(cycles, BTreeSet::new());
 }
 
 /// A parent names its children directly; any other path into `commands` leads to another command.

@@ -3,6 +3,7 @@
 
 use super::{edit_query, header, parameter, parameters};
 use crate::failure::permanent;
+use aws_lc_rs::{digest, hmac};
 use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::units::rfc3339;
@@ -11,7 +12,6 @@ use http::header::{AUTHORIZATION, CONTENT_LENGTH, USER_AGENT};
 use object_store::aws::AwsCredential;
 use object_store::client::{HttpError, HttpRequest};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
-use aws_lc_rs::{digest, hmac};
 use std::collections::BTreeMap;
 
 /// The characters that a signature expects to be escaped.

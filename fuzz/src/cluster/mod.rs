@@ -181,7 +181,17 @@ mod tests {
         let known = |route: &str| OF_CLIENTS.iter().chain(OF_NODES).any(|(known, _)| *known == route);
         let left: Vec<_> = farshore_proto::ROUTES.iter().copied().filter(|route| !known(route)).collect();
         // Only a slow call asks for its transfer, and no action here is slow. A running node reports no outage.
-        assert_eq!(left, ["Raft/Append", "Raft/Vote", "Observer/GetTransfer", "Observer/ReportOutage"]);
+        assert_eq!(
+            left,
+            [
+                "Raft/Append",
+                "Raft/Vote",
+                "Raft/PreVote",
+                "Raft/TransferLeader",
+                "Observer/GetTransfer",
+                "Observer/ReportOutage"
+            ]
+        );
     }
 
     #[test]

@@ -299,6 +299,7 @@ mod tests {
     use super::*;
     use crate::kv::memory::MemoryKv;
     use crate::raft::snapshot::seal_note;
+    use crate::raft::testkit::log_id;
     use farshore_core::catalogue::{PackKind, RepoRecord};
     use farshore_core::erasure::Scheme;
     use farshore_core::id::{ChunkId, ClusterId, PackId, RepoId, ShardHash};
@@ -369,7 +370,7 @@ mod tests {
         commands.push(Command::OpenSession { session, repo: REPO, seen: u64::MAX });
         commands.extend((0..10).map(|at| Command::CommitPacks { session, packs: vec![pack(at)] }));
         let mut tx = catalogue.begin();
-        let mut last = LogId::default();
+        let mut last = log_id(0);
         for (command, index) in commands.into_iter().zip(1..) {
             last.index = index;
             tx.apply(index, &Proposal { time_ms: 0, actor: Actor::Node(NodeId(1)), command }).unwrap();

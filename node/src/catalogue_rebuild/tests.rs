@@ -10,6 +10,7 @@ use crate::kv::RealKv;
 use crate::kv::memory::MemoryKv;
 use crate::kv::record::seal_record;
 use crate::raft::peer_identity::PeerIdentity;
+use crate::raft::testkit::log_id;
 use crate::raft::{Consensus, RaftTuning};
 use crate::replica_reset;
 use crate::store::StoreOptions;
@@ -138,7 +139,7 @@ fn peers(host: &Host) -> Arc<Peers> {
 async fn half_built(host: &Host) -> Replica {
     let kv = host.kv.open(KvRole::Catalogue).await.unwrap();
     let catalogue = Catalogue::open(kv.clone()).unwrap();
-    let applied = LogId { index: 7, ..LogId::default() };
+    let applied = log_id(7);
     let mut tx = catalogue.begin();
     tx.pass(7).unwrap();
     tx.note(NoteKey::Applied, seal_note(&Some(applied))).unwrap();
@@ -243,7 +244,7 @@ fn node(id: u64) -> NodeRecord {
 fn applied(commands: impl IntoIterator<Item = Command>, time_ms: u64) -> Catalogue {
     let catalogue = Catalogue::open(Arc::new(MemoryKv::new())).unwrap();
     let mut tx = catalogue.begin();
-    let mut last = LogId::default();
+    let mut last = log_id(0);
     for command in commands {
         last.index += 1;
         let reply = tx.apply(last.index, &Proposal { time_ms, actor: Actor::Node(NodeId(1)), command });

@@ -5,6 +5,7 @@ use super::Consensus;
 use super::admission::Load;
 use super::encoding::{Payload, PayloadError, open_asked, open_reply, seal_asked};
 use super::network::within;
+use super::types::Types;
 use bytes::Bytes;
 use farshore_core::catalogue::{Actor, Asked, Command, Proposal, Refusal, Reply};
 use farshore_core::id::NodeId;
@@ -16,7 +17,9 @@ use farshore_proto::status::ApiError;
 use farshore_proto::trace;
 use farshore_proto::wire::raft_client::RaftClient;
 use farshore_proto::wire::{RaftMessage, ReadIndexRequest};
-use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
+use openraft::ReadPolicy;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ClientWriteError, ForwardReason, LinearizableReadError, RaftError};
 use std::future::Future;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -122,7 +125,7 @@ impl Consensus {
     pub(crate) async fn applied_at_least(&self, index: u64, deadline: Instant) -> Result<(), ConsensusError> {
         let mut metrics = self.inner.replica.metrics();
         let reached = metrics
-            .wait_for(|m| m.last_applied.is_some_and(|id| id.index >= index) || m.running_state.is_err());
+            .wait_until(|m| m.last_applied.is_some_and(|id| id.index >= index) || m.running_state.is_err());
         match tokio::time::timeout_at(deadline, reached).await {
             Ok(Ok(metrics)) => match &metrics.running_state {
                 Ok(()) => Ok(()),
@@ -275,15 +278,33 @@ impl Consensus {
     /// Commits and applies an entry on the leader.
     async fn append(&self, payload: Payload, deadline: Instant) -> Result<Reply, Attempt> {
         self.check_own_replica()?;
-        let written = tokio::time::timeout_at(deadline, self.inner.replica.client_write(payload)).await;
+        // openraft's futures nest so deeply that, unboxed, their callers exceed the compiler's recursion limit.
+        let written = tokio::time::timeout_at(deadline, Box::pin(self.write_with_lease(payload))).await;
         match written.map_err(|_| Attempt::Retry("the leader reached no majority".into()))? {
-            Ok(written) => Ok(written.data),
-            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
-                Err(Attempt::Retry("the leader has changed".into()))
+            Ok(reply) => Ok(reply),
+            Err(error) if has_no_lease(&error) => {
+                Err(Attempt::Retry("the leader reached no majority".into()))
             }
+            Err(RaftError::APIError(
+                ClientWriteError::ForwardToLeader(_) | ClientWriteError::LogEntryDiscarded(_),
+            )) => Err(Attempt::Retry("the leader has changed".into())),
             Err(RaftError::APIError(e)) => Err(Attempt::Fail(ConsensusError::Invalid(e.to_string()))),
             Err(RaftError::Fatal(e)) => Err(Attempt::Fail(ConsensusError::Stopped(e.to_string()))),
         }
+    }
+
+    /// A leader takes no entry unless a majority has answered it lately. One that has slept asks them first.
+    async fn write_with_lease(&self, payload: Payload) -> Result<Reply, WriteError> {
+        let replica = &self.inner.replica;
+        let term = self.inner.leadership.borrow().term;
+        let mut written = replica.client_write(payload.clone()).await;
+        if written.as_ref().is_err_and(has_no_lease)
+            && let Ok((read, _)) = replica.get_read_log_id(ReadPolicy::ReadIndex).await
+            && read.committed_leader_id().term == term
+        {
+            written = replica.client_write(payload).await;
+        }
+        written.map(|written| written.data)
     }
 
     async fn forward_proposal(
@@ -305,57 +326,16 @@ impl Consensus {
             return Ok(self.catalogue().applied());
         }
         self.check_own_replica()?;
-        let asked = Instant::now();
-        let confirmed = tokio::time::timeout_at(deadline, self.inner.replica.get_read_log_id()).await;
-        match confirmed.map_err(|_| Attempt::Retry("the leader reached no majority".into()))? {
-            Ok((index, _)) => Ok(index.map_or(0, |id| id.index)),
-            Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_))) => {
+        let no_majority = || Attempt::Retry("the leader reached no majority".into());
+        let confirmed = Box::pin(self.inner.replica.get_read_log_id(ReadPolicy::ReadIndex));
+        match tokio::time::timeout_at(deadline, confirmed).await.map_err(|_| no_majority())? {
+            Ok((read, _)) => Ok(read.index()),
+            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => {
                 Err(Attempt::Retry("the leader has changed".into()))
             }
-            Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_))) => {
-                let mut leadership = self.leadership();
-                tokio::select! {
-                    biased;
-                    confirmed = self.confirm_by_entry(asked, deadline) => confirmed,
-                    _ = leadership.wait_for(|now| !now.own) => {
-                        Err(Attempt::Retry("the leader has changed".into()))
-                    }
-                }
-            }
+            Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(no_majority()),
             Err(RaftError::Fatal(e)) => Err(Attempt::Fail(ConsensusError::Stopped(e.to_string()))),
         }
-    }
-
-    /// Confirms leadership by committing a no-op, for links that are too slow for openraft's own
-    /// check.
-    ///
-    /// openraft waits only one heartbeat interval for a voter, whereas an entry may take the whole
-    /// call timeout. Its commit proves that no other node was leader when the read arrived, and
-    /// every acknowledged command precedes it. Every replica has to write the entry, so all reads
-    /// that arrived before it was proposed share it.
-    async fn confirm_by_entry(&self, asked: Instant, deadline: Instant) -> Result<u64, Attempt> {
-        let failed = || Attempt::Retry("the leader reached no majority".into());
-        let last = tokio::time::timeout_at(deadline, self.inner.confirming.lock()).await;
-        let mut last = last.map_err(|_| failed())?;
-        if let Some((begun, index)) = *last
-            && begun > asked
-        {
-            return Ok(index);
-        }
-        let begun = Instant::now();
-        if !self.commit_noop(deadline).await {
-            return Err(failed());
-        }
-        let index = self.catalogue().applied();
-        *last = Some((begun, index));
-        Ok(index)
-    }
-
-    /// Commits a no-op if this node is the leader. Returns whether that succeeded before the
-    /// deadline.
-    pub(super) async fn commit_noop(&self, deadline: Instant) -> bool {
-        let noop = self.propose_leading(Command::Recheck { packs: Vec::new() });
-        matches!(tokio::time::timeout_at(deadline, noop).await, Ok(Ok(Reply::Done)))
     }
 
     async fn confirm_at_leader(&self, leader: NodeId, deadline: Instant) -> Result<u64, Attempt> {
@@ -408,6 +388,12 @@ impl Attempt {
             other => Attempt::Retry(format!("the leader did not answer: {other}")),
         }
     }
+}
+
+type WriteError = RaftError<Types, ClientWriteError<Types>>;
+
+fn has_no_lease(error: &WriteError) -> bool {
+    error.forward_to_leader().is_some_and(|forward| forward.reason == ForwardReason::LeaseExpired)
 }
 
 /// Whether a command needs a timestamp. Those that bootstrap the cluster do not, and they run

@@ -8,6 +8,7 @@ use super::types::{LogId, Types, Vote};
 use super::{Consensus, RaftStoreError};
 use farshore_core::id::NodeId;
 use farshore_proto::status::ApiError;
+use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
 
 type Append = AppendEntriesRequest<Types>;
@@ -60,7 +61,7 @@ impl Consensus {
     /// The last applied entry, unless the sender is a deposed leader, which may rightly lack it.
     fn known_to_leader(&self, append: &Append) -> Option<LogId> {
         let metrics = self.inner.replica.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         if append.vote.leader_id >= metrics.vote.leader_id { metrics.last_applied } else { None }
     }
 }

@@ -8,6 +8,7 @@ use farshore_core::catalogue::{Actor, Asked, Command, Proposal, Reply};
 use farshore_core::limits::COMMAND_BYTES_MAX;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::fmt;
 
 /// Version byte in front of every message between replicas.
 pub const MESSAGE_VERSION: u8 = 1;
@@ -35,6 +36,12 @@ pub enum PayloadError {
     /// Above [`COMMAND_BYTES_MAX`].
     #[error("command has {0} bytes, the limit is {COMMAND_BYTES_MAX}")]
     TooLarge(usize),
+}
+
+impl fmt::Display for Payload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} bytes", self.0.len())
+    }
 }
 
 impl Payload {

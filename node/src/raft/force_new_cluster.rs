@@ -13,10 +13,11 @@ use super::machine::Machine;
 use super::snapshot::open_note;
 use super::types::{Entry, LogId, StoredMembership, Vote};
 use crate::catalogue::{Catalogue, CatalogueError, NoteKey};
+use crate::raft::types::LeaderId;
 use farshore_core::catalogue::{Actor, Command, Proposal};
 use farshore_core::host::{Disk, Kv, dir_of};
 use farshore_core::id::NodeId;
-use openraft::{BasicNode, CommittedLeaderId, EntryPayload, Membership};
+use openraft::{BasicNode, EntryPayload, Membership};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
@@ -248,11 +249,12 @@ async fn append_era_entries(
         log.drop_head(applied).await?;
     }
     let term = first_term(new_era.era);
-    let leader = CommittedLeaderId::new(term, new_era.own.0);
+    let leader = LeaderId { term, node_id: new_era.own.0 };
     let next = log.last().map_or(0, |last| last.index + 1);
-    let nodes: BTreeMap<u64, BasicNode> =
+    let mut nodes: BTreeMap<u64, BasicNode> =
         new_era.members.iter().map(|(id, addr)| (id.0, BasicNode::new(addr))).collect();
-    let members = Membership::new(vec![BTreeSet::from([new_era.own.0])], nodes);
+    nodes.entry(new_era.own.0).or_default();
+    let members = Membership::new(vec![BTreeSet::from([new_era.own.0])], nodes).expect("the voter is a node");
     let command = Command::BeginEra { era: new_era.era, node: new_era.own };
     let payload =
         Payload::seal(&Proposal { time_ms: new_era.now_ms, actor: Actor::Node(new_era.own), command })?;

@@ -3,16 +3,15 @@
 //! an error and is never treated as a shorter log.
 
 use super::mark::{Mark, MarkError, Promise};
-use super::types::{Entry, LogId, StorageError, Types, Vote};
+use super::types::{Entry, LogId, Types, Vote};
 use crate::catalogue::Catalogue;
 use crate::kv::record::{Records, Row, delete, put};
 use farshore_core::host::Disk;
 use farshore_core::host::kv::{Kv, KvError, KvOp, Table};
-use farshore_core::id::NodeId;
 use farshore_core::limits::RAFT_INSTALL_MS;
 use farshore_core::mutant::{Mutant, mutant};
-use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
-use openraft::{OptionalSend, RaftLogReader, StorageIOError};
+use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
+use openraft::{OptionalSend, RaftLogReader};
 use serde::{Deserialize, Serialize};
 use std::fmt::Debug;
 use std::io;
@@ -126,6 +125,7 @@ pub struct LogReader {
     written: Arc<AtomicU64>,
     /// The last commit index that was stored since the log was opened.
     committed: Arc<AtomicU64>,
+    forgets_leader: bool,
 }
 
 /// This replica's log. openraft's core task owns it and awaits each write, so acknowledgements stay
@@ -135,9 +135,6 @@ pub struct LogStore {
     mark: Mark,
     /// A purge waits until this catalogue has applied the entries.
     state: Option<Catalogue>,
-    /// This node's id, for [`LogStore::restarting_as_candidate`].
-    own: Option<NodeId>,
-    forgets_leader: bool,
 }
 
 /// Poll interval while waiting for a snapshot to be installed.
@@ -170,11 +167,12 @@ impl LogStore {
             grown: Arc::default(),
             written: Arc::new(AtomicU64::new(bytes)),
             committed: Arc::default(),
+            forgets_leader: false,
         };
         if !reader.covers(mark.promise(), vote)? {
             return Err(RaftStoreError::LogLost { mark: Box::new(mark.promise()), found: Box::new(found) });
         }
-        Ok(LogStore { reader, mark, state: None, own: None, forgets_leader: false })
+        Ok(LogStore { reader, mark, state: None })
     }
 
     /// Makes each purge wait until this catalogue has applied the entries. openraft purges the
@@ -184,19 +182,9 @@ impl LogStore {
         LogStore { state: Some(state), ..self }
     }
 
-    /// Reports a stored vote that elected this node as uncommitted, so that the node restarts as a
-    /// candidate.
-    ///
-    /// openraft would otherwise resume leadership and serve reads before it knows its commit index
-    /// again. After a new election it knows the index as soon as its first entry is committed.
-    pub(crate) fn restarting_as_candidate(self, own: NodeId) -> Self {
-        LogStore { own: Some(own), ..self }
-    }
-
-    /// Reports a vote for another node as uncommitted too. The term and the candidate stay, and
-    /// Raft needs no more.
+    /// Reports the stored vote as uncommitted. The term and the candidate stay, and Raft needs no more.
     pub(super) fn forgetting_leader(self, forgets_leader: bool) -> Self {
-        LogStore { forgets_leader, ..self }
+        LogStore { reader: LogReader { forgets_leader, ..self.reader }, ..self }
     }
 
     async fn wait_applied(&self, index: u64) -> Result<(), RaftStoreError> {
@@ -300,24 +288,19 @@ impl LogStore {
         // replica look corrupt.
         Ok(self.mark.set_log(Some(last)).await?)
     }
-    async fn cut_tail(&mut self, since: LogId) -> Result<(), RaftStoreError> {
+    async fn cut_tail(&mut self, last: Option<LogId>) -> Result<(), RaftStoreError> {
         let bounds = self.reader.bounds();
-        let Some(old) = bounds.last.filter(|last| last.index >= since.index) else { return Ok(()) };
-        let last = match since.index.checked_sub(1) {
-            Some(before) if before >= bounds.first => {
-                self.reader.read(before, since.index)?.first().map(|e| e.log_id)
-            }
-            _ => bounds.purged,
-        };
+        let since = last.map_or(0, |last| last.index + 1).max(bounds.first);
+        let Some(old) = bounds.last.filter(|old| old.index >= since) else { return Ok(()) };
+        let last = last.filter(|last| last.index >= bounds.first).or(bounds.purged);
         // Lower the mark first. A crash then leaves a log that is longer than the mark, which is
         // harmless.
         self.mark.set_log(last).await?;
         self.reader.set_bounds(Bounds { last, ..bounds });
         // Delete from the end, so that a crash between two batches leaves no gap.
         let mut to = old.index + 1;
-        let floor = since.index.max(bounds.first);
-        while to > floor {
-            let from = floor.max(to.saturating_sub(PAGE as u64));
+        while to > since {
+            let from = since.max(to.saturating_sub(PAGE as u64));
             self.reader.records.write((from..to).rev().map(|i| delete(LOG, key(i))).collect())?;
             to = from;
         }
@@ -540,18 +523,11 @@ fn verify_log(records: &Records, purged: Option<LogId>) -> Result<(Bounds, u64),
     }
 }
 
-fn read_error(error: RaftStoreError) -> StorageError {
-    StorageIOError::read_logs(&error).into()
-}
-fn write_error(error: RaftStoreError) -> StorageError {
-    StorageIOError::write_logs(&error).into()
-}
-
 impl RaftLogReader<Types> for LogReader {
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: R,
-    ) -> Result<Vec<Entry>, StorageError> {
+    ) -> io::Result<Vec<Entry>> {
         let from = match range.start_bound() {
             Bound::Included(index) => *index,
             Bound::Excluded(index) => index.saturating_add(1),
@@ -562,71 +538,53 @@ impl RaftLogReader<Types> for LogReader {
             Bound::Excluded(index) => *index,
             Bound::Unbounded => u64::MAX,
         };
-        self.read(from, to).map_err(read_error)
+        self.read(from, to).map_err(io::Error::other)
     }
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
-        self.read_some(start, end, READ_BYTES_MAX).map_err(read_error)
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        self.read_some(start, end, READ_BYTES_MAX).map_err(io::Error::other)
     }
-}
-
-impl RaftLogReader<Types> for LogStore {
-    async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + OptionalSend>(
-        &mut self,
-        range: R,
-    ) -> Result<Vec<Entry>, StorageError> {
-        self.reader.try_get_log_entries(range).await
-    }
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
-        self.reader.limited_get_log_entries(start, end).await
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        let vote: Option<Vote> = meta(&self.records, VOTE).map_err(io::Error::other)?;
+        Ok(vote.map(|vote| Vote { committed: vote.committed && !self.forgets_leader, ..vote }))
     }
 }
 
 impl RaftLogStorage<Types> for LogStore {
     type LogReader = LogReader;
 
-    async fn get_log_state(&mut self) -> Result<LogState<Types>, StorageError> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         let bounds = self.reader.bounds();
         Ok(LogState { last_purged_log_id: bounds.purged, last_log_id: bounds.last })
     }
     async fn get_log_reader(&mut self) -> LogReader {
         self.reader.clone()
     }
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        self.store_vote(vote).await.map_err(|e| StorageIOError::write_vote(&e).into())
-    }
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        let vote: Option<Vote> =
-            meta(&self.reader.records, VOTE).map_err(|e| StorageIOError::read_vote(&e))?;
-        let led = |vote: &Vote| self.own.is_some_and(|own| own.0 == vote.leader_id.node_id);
-        let resigned = |vote: Vote| Vote { committed: false, ..vote };
-        Ok(vote.map(|vote| {
-            if self.forgets_leader || (led(&vote) && !mutant(Mutant::LeadOn)) { resigned(vote) } else { vote }
-        }))
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        self.store_vote(vote).await.map_err(io::Error::other)
     }
     /// Not flushed: it only saves work after a restart, and the state it refers to is in the same
     /// journal.
-    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.reader.committed.store(committed.map_or(0, |id| id.index), Ordering::Relaxed);
-        self.put_meta(COMMITTED, &committed).map_err(|e| write_error(e.into()))
+        self.put_meta(COMMITTED, &committed).map_err(io::Error::other)
     }
-    async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
-        Ok(meta::<Option<LogId>>(&self.reader.records, COMMITTED).map_err(read_error)?.flatten())
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
+        Ok(meta::<Option<LogId>>(&self.reader.records, COMMITTED).map_err(io::Error::other)?.flatten())
     }
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<Types>) -> Result<(), StorageError>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        // openraft 0.9 waits for the callback anyway, so writing inline costs nothing and keeps the
-        // callbacks in order.
-        self.store_entries(entries.into_iter().collect()).await.map_err(write_error)?;
-        callback.log_io_completed(Ok(()));
+        // Writing inline keeps the callbacks in order, and nothing is replicated or applied before it is durable.
+        self.store_entries(entries.into_iter().collect()).await.map_err(io::Error::other)?;
+        callback.io_completed(Ok(()));
         Ok(())
     }
-    async fn truncate(&mut self, since: LogId) -> Result<(), StorageError> {
-        self.cut_tail(since).await.map_err(write_error)
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        self.cut_tail(last).await.map_err(io::Error::other)
     }
-    async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
-        self.drop_head(upto).await.map_err(write_error)
+    async fn purge(&mut self, upto: LogId) -> io::Result<()> {
+        self.drop_head(upto).await.map_err(io::Error::other)
     }
 }

@@ -8,14 +8,16 @@
 use super::encoding::{Payload, PayloadError};
 use super::peer_identity::PeerIdentity;
 use super::retention::{Hold, Retention};
-use super::snapshot::{CatalogueSnapshot, Frozen, Transfers, open_note, seal_note};
-use super::types::{Entry, LogId, Snapshot, SnapshotMeta, StorageError, StoredMembership, Types};
+use super::snapshot::{CatalogueSnapshot, Frozen, Snapshot, Transfers, open_note, seal_note};
+use super::types::{Entry, LogId, SnapshotMeta, StoredMembership, Types};
 use crate::catalogue::{Catalogue, CatalogueError, NoteKey, Tx};
 use farshore_core::catalogue::{Command, Reply};
 use farshore_core::host::task::Owned;
 use farshore_core::limits::PAGE_ROWS_MAX;
-use openraft::storage::RaftStateMachine;
-use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, StorageIOError};
+use futures_util::{Stream, TryStreamExt};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use std::io;
 
 /// Maximum number of entries in one transaction.
 const TX_ENTRIES_MAX: usize = 64;
@@ -81,8 +83,7 @@ impl Machine {
 
     /// Applies log entries to the catalogue of a stopped replica, exactly as a running one would.
     pub(crate) fn replay(catalogue: &Catalogue, entries: &[Entry]) -> Result<(), String> {
-        let machine = Machine::of(catalogue.clone());
-        machine.apply_all(entries).map(drop).map_err(|(at, why)| format!("log entry {}: {why}", at.index))
+        Machine::of(catalogue.clone()).apply_all(entries).map(drop).map_err(|error| error.to_string())
     }
 
     /// Deletes the previous catalogue generation in the background, page by page.
@@ -100,8 +101,9 @@ impl Machine {
         }));
     }
 
-    /// Applies all entries, or returns the entry that failed.
-    fn apply_all(&self, entries: &[Entry]) -> Result<Vec<Reply>, (LogId, ApplyError)> {
+    /// Applies all entries, or names the entry that failed.
+    pub fn apply_all(&self, entries: &[Entry]) -> io::Result<Vec<Reply>> {
+        let failed = |at: LogId, why: ApplyError| io::Error::other(format!("log entry {}: {why}", at.index));
         let mut replies = Vec::with_capacity(entries.len());
         let mut rest = entries;
         while let Some(batch) = rest.split_off(..batch_len(rest)).filter(|batch| !batch.is_empty()) {
@@ -109,13 +111,13 @@ impl Machine {
             let mut last = None;
             let mut nodes = false;
             for entry in batch {
-                replies.push(apply_one(&mut tx, entry, &mut nodes).map_err(|e| (entry.log_id, e))?);
+                replies.push(apply_one(&mut tx, entry, &mut nodes).map_err(|e| failed(entry.log_id, e))?);
                 last = Some(entry.log_id);
             }
             let Some(last) = last else { continue };
             let commit = tx.note(NoteKey::Applied, seal_note(&Some(last))).and_then(|()| tx.commit());
             let known = commit.and_then(|()| if nodes { self.update_peer_identity() } else { Ok(()) });
-            known.map_err(|e| (last, e.into()))?;
+            known.map_err(|e| failed(last, e.into()))?;
         }
         Ok(replies)
     }
@@ -139,7 +141,7 @@ impl Machine {
 
     fn freeze(&self) -> Result<Snapshot, CatalogueError> {
         let frozen = Frozen::of(&self.catalogue)?;
-        Ok(Snapshot { meta: frozen.meta()?, snapshot: Box::new(CatalogueSnapshot::Frozen(frozen)) })
+        Ok(Snapshot { meta: frozen.meta()?, snapshot: CatalogueSnapshot::Frozen(frozen) })
     }
 }
 
@@ -195,23 +197,28 @@ fn pass(tx: &mut Tx, index: u64) -> Result<Reply, ApplyError> {
 }
 
 impl RaftStateMachine<Types> for Machine {
+    type SnapshotData = CatalogueSnapshot;
     type SnapshotBuilder = Builder;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         let notes = || -> Result<_, CatalogueError> {
             let applied = open_note(self.catalogue.note(NoteKey::Applied)?)?;
             Ok((applied, open_note(self.catalogue.note(NoteKey::Membership)?)?))
         };
-        notes().map_err(|e| StorageIOError::read_state_machine(&e).into())
+        notes().map_err(io::Error::other)
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Reply>, StorageError>
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
-        let entries: Vec<Entry> = entries.into_iter().collect();
-        self.apply_all(&entries).map_err(|(at, e)| StorageIOError::apply(at, &e).into())
+        let (entries, responders): (Vec<Entry>, Vec<_>) = entries.try_collect().await?;
+        for (reply, responder) in self.apply_all(&entries)?.into_iter().zip(responders) {
+            if let Some(responder) = responder {
+                responder.send(reply);
+            }
+        }
+        Ok(())
     }
 
     /// Reads the snapshot's metadata here, between two batches, because the builder runs
@@ -223,28 +230,19 @@ impl RaftStateMachine<Types> for Machine {
         Builder { meta: read.map(|(meta, _)| meta), hold, transfers: self.transfers.clone() }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<CatalogueSnapshot>, StorageError> {
-        Ok(Box::new(CatalogueSnapshot::Empty))
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta,
-        snapshot: Box<CatalogueSnapshot>,
-    ) -> Result<(), StorageError> {
-        let failed = |e: CatalogueError| StorageIOError::write_snapshot(Some(meta.signature()), &e);
-        self.install(meta, *snapshot).map_err(failed)?;
-        self.catalogue.flush().await.map_err(failed)?;
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: CatalogueSnapshot) -> io::Result<()> {
+        self.install(meta, snapshot).map_err(io::Error::other)?;
+        self.catalogue.flush().await.map_err(io::Error::other)?;
         self.has_snapshot = true;
         self.sweep();
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         if !self.has_snapshot {
             return Ok(None);
         }
-        self.freeze().map(Some).map_err(|e| StorageIOError::read_snapshot(None, &e).into())
+        self.freeze().map(Some).map_err(io::Error::other)
     }
 }
 
@@ -256,14 +254,16 @@ pub struct Builder {
 }
 
 impl RaftSnapshotBuilder<Types> for Builder {
-    async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
+    type SnapshotData = CatalogueSnapshot;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         if let Some(hold) = &self.hold {
             hold.wait().await;
         }
         self.transfers.wait_for_receivers().await;
         match &self.meta {
-            Ok(meta) => Ok(Snapshot { meta: meta.clone(), snapshot: Box::new(CatalogueSnapshot::Empty) }),
-            Err(e) => Err(StorageIOError::write_snapshot(None, e).into()),
+            Ok(meta) => Ok(Snapshot { meta: meta.clone(), snapshot: CatalogueSnapshot::Empty }),
+            Err(e) => Err(io::Error::other(e.to_string())),
         }
     }
 }
@@ -272,9 +272,9 @@ impl RaftSnapshotBuilder<Types> for Builder {
 mod tests {
     use super::*;
     use crate::kv::memory::MemoryKv;
+    use crate::raft::types::LeaderId;
     use farshore_core::id::NodeId;
     use farshore_core::limits::{RAFT_CATCH_UP_MS, RAFT_SNAPSHOT_TRANSFER_MS};
-    use openraft::CommittedLeaderId;
     use std::sync::Arc;
 
     /// Otherwise a slow replica would be sent one snapshot after another.
@@ -318,7 +318,7 @@ mod tests {
     #[test]
     fn a_transaction_is_bounded_in_entries_and_bytes() {
         let of = |bytes: usize| Entry {
-            log_id: LogId::new(CommittedLeaderId::new(1, 1), 1),
+            log_id: LogId::new(LeaderId { term: 1, node_id: 1 }, 1),
             payload: EntryPayload::Normal(Payload(vec![0; bytes].into())),
         };
         let entries = |count: usize, bytes| (0..count).map(|_| of(bytes)).collect::<Vec<_>>();

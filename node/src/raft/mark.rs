@@ -10,8 +10,8 @@
 
 use super::types::{LogId, Vote};
 use crate::kv::record::{open_record, seal_record};
+use crate::raft::types::LeaderId;
 use farshore_core::host::{Disk, dir_of};
-use openraft::CommittedLeaderId;
 use std::io;
 use std::sync::Arc;
 
@@ -138,8 +138,8 @@ impl Newest for Option<(u64, Promise)> {
 
 /// The bytes of one slot.
 pub fn encode(slot: u64, sequence: u64, promise: Promise) -> Vec<u8> {
-    let log = promise.log.unwrap_or_default();
-    let vote = promise.vote.unwrap_or_default();
+    let log = promise.log.unwrap_or(LogId::new(LeaderId { term: 0, node_id: 0 }, 0));
+    let vote = promise.vote.unwrap_or(Vote::new(0, 0));
     let mut flags = 0;
     flags |= if promise.log.is_some() { HAS_LOG } else { 0 };
     flags |= if promise.vote.is_some() { HAS_VOTE } else { 0 };
@@ -174,7 +174,7 @@ pub fn decode(slot: u64, bytes: &[u8]) -> Option<(u64, Promise)> {
         *number = u64::from_le_bytes(*bytes);
     }
     let [term, node, index, vote_term, vote_node] = numbers;
-    let log = LogId::new(CommittedLeaderId::new(term, node), index);
+    let log = LogId::new(LeaderId { term, node_id: node }, index);
     let committed = flags & VOTE_COMMITTED != 0;
     let vote =
         if committed { Vote::new_committed(vote_term, vote_node) } else { Vote::new(vote_term, vote_node) };
@@ -199,7 +199,7 @@ mod tests {
     fn promise(term: u64, node: u64, index: u64, flags: u8) -> Promise {
         let vote = if flags & 4 == 0 { Vote::new(term, node) } else { Vote::new_committed(term, node) };
         Promise {
-            log: (flags & 1 != 0).then(|| LogId::new(CommittedLeaderId::new(term, node), index)),
+            log: (flags & 1 != 0).then(|| LogId::new(LeaderId { term, node_id: node }, index)),
             vote: (flags & 2 != 0).then_some(vote),
         }
     }

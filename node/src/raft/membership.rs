@@ -6,10 +6,12 @@ use super::Consensus;
 use super::roster::Role;
 use super::types::Metrics;
 use super::voters::next_voters_for;
+use farshore_core::catalogue::Command;
 use farshore_core::id::NodeId;
 use farshore_core::policy::Policy;
 use farshore_core::topology::{NodeRecord, NodeState};
-use openraft::error::{ClientWriteError, InitializeError, RaftError};
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ChangeMembershipError, ClientWriteError, InitializeError, RaftError};
 use openraft::{BasicNode, ChangeMembers};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -128,7 +130,7 @@ impl Consensus {
             self.inner.peers.set(node.id, &node.addr);
         }
         let metrics = self.inner.replica.metrics();
-        let mut members = members_of(&metrics.borrow(), self.inner.tuning.keep_logs);
+        let mut members = members_of(&metrics.borrow_watched(), self.inner.tuning.keep_logs);
         let nodes = &self.allow_for_guests(&mut members, nodes.to_vec());
         let policies = self.catalogue().view().and_then(|view| view.distinct_policies());
         let policies = policies.map_err(|error| MembershipError::Stopped(error.to_string()))?;
@@ -165,7 +167,7 @@ impl Consensus {
         }
         // A deposed leader would not know of later changes to the voters.
         self.confirm_once().await.map_err(|error| MembershipError::Later(error.to_string()))?;
-        let members = members_of(&self.inner.replica.metrics().borrow(), self.inner.tuning.keep_logs);
+        let members = members_of(&self.inner.replica.metrics().borrow_watched(), self.inner.tuning.keep_logs);
         if members.joining.is_some() {
             return Err(MembershipError::Later("a change of voters is under way".into()));
         }
@@ -186,7 +188,7 @@ impl Consensus {
 
     /// The sets of voters of which each must have a majority: two during a change, otherwise one.
     pub fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
-        let config = self.inner.replica.metrics().borrow().membership_config.clone();
+        let config = self.inner.replica.metrics().borrow_watched().membership_config.clone();
         let sets = config.membership().get_joint_config().iter();
         sets.map(|set| set.iter().copied().map(NodeId).collect()).collect()
     }
@@ -205,9 +207,12 @@ impl Consensus {
         }
         let before = self.status().last_log;
         let deadline = Instant::now() + Duration::from_millis(self.inner.tuning.election_max_ms);
-        self.commit_noop(deadline).await;
+        // Who has stored the entry is read below, whether or not it commits.
+        let _ =
+            tokio::time::timeout_at(deadline, self.propose_leading(Command::Recheck { packs: Vec::new() }))
+                .await;
         let mut metrics = self.inner.replica.metrics();
-        let stored = metrics.wait_for(|now| {
+        let stored = metrics.wait_until(|now| {
             let matched = |id: NodeId| *now.replication.as_ref()?.get(&id.0)?;
             keeps_quorum(old, new, |id| matched(id).is_some_and(|at| at.index > before))
         });
@@ -230,13 +235,19 @@ impl Consensus {
             Step::SetVoters(nodes) => ChangeMembers::ReplaceAllVoters(ids(nodes)),
         };
         // A former voter stays as a learner, because it may still hold shards.
-        let changed = self.inner.replica.change_membership(change, true);
+        let changed = Box::pin(self.inner.replica.change_membership(change, true));
         match tokio::time::timeout_at(self.deadline(), changed).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::Fatal(e))) => Err(MembershipError::Stopped(e.to_string())),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {
                 Err(MembershipError::Later("this node is not the leader".into()))
             }
+            Ok(Err(RaftError::APIError(
+                e @ (ClientWriteError::LogEntryDiscarded(_)
+                | ClientWriteError::ChangeMembershipError(
+                    ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
+                )),
+            ))) => Err(MembershipError::Later(e.to_string())),
             Ok(Err(RaftError::APIError(e))) => Err(MembershipError::Refused(e.to_string())),
             Err(_) => Err(MembershipError::Later("no majority agreed in time".into())),
         }

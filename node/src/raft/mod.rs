@@ -29,7 +29,7 @@ mod pre_vote;
 
 pub mod network;
 
-mod election_backoff;
+pub mod messages;
 
 pub mod reachability;
 
@@ -59,7 +59,7 @@ pub mod encoding;
 mod tests;
 
 #[cfg(test)]
-mod testkit;
+pub(crate) mod testkit;
 
 pub use calls::ConsensusError;
 pub use log::RaftStoreError;
@@ -75,28 +75,31 @@ use crate::raft::peer_identity::PeerIdentity;
 use crate::raft::reachability::{LastContact, Reachability};
 use crate::raft::retention::Retention;
 use crate::raft::roster::Roster;
-use crate::raft::snapshot::{CatalogueSnapshot, SnapshotStream, Transfers, staging_error};
-use crate::raft::types::{Entry, Metrics, Replica, ScopedRuntime, Snapshot, SnapshotMeta, Vote};
+use crate::raft::snapshot::{CatalogueSnapshot, Snapshot, SnapshotStream, Transfers, staging_error};
+use crate::raft::types::{Entry, Metrics, ScopedRuntime, SnapshotMeta, Types, Vote};
 use farshore_core::host::task::Owned;
 use farshore_core::host::{Host, Kv};
 use farshore_core::id::NodeId;
 use farshore_core::limits::{CATALOGUE_CALL_MS, RAFT_SNAPSHOT_STALL_MS, RAFT_UNAPPLIED_ENTRIES_MAX};
 use farshore_proto::peers::Peers;
 use farshore_proto::status::ApiError;
-use openraft::storage::RaftLogStorage;
+use openraft::async_runtime::WatchReceiver;
+use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{Config, ServerState, SnapshotPolicy};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::sync::{Mutex, Semaphore, watch};
+use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
+
+/// A running Raft replica.
+type Replica = openraft::Raft<Types, Machine>;
 
 /// Raft timeouts and log retention. The defaults suit regions that are 250 ms apart.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftTuning {
-    /// Interval of the leader's heartbeats, in milliseconds. It is also the timeout of one append,
-    /// so it must exceed the longest round trip.
+    /// Interval of the leader's heartbeats, in milliseconds.
     pub heartbeat_ms: u64,
     /// Minimum election timeout, in milliseconds.
     pub election_min_ms: u64,
@@ -136,6 +139,12 @@ impl RaftTuning {
             max_payload_entries: APPEND_ENTRIES_MAX,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_logs),
             max_in_snapshot_log_to_keep: self.keep_logs,
+            enable_pre_vote: Some(true),
+            // `pre_vote::run` decides when this replica may first stand for election.
+            enable_elect: false,
+            enable_leader_restore: Some(false),
+            // A follower that resyncs has a shorter log than it acknowledged.
+            allow_log_reversion: Some(true),
             ..Config::default()
         };
         config.validate().map_err(|e| RaftStoreError::Start(e.to_string()))
@@ -204,11 +213,11 @@ struct Inner {
     /// Backpressure: limits the proposals in flight on this node.
     admission: Admission,
     confirmed: AtomicU64,
-    /// When the last read-confirming entry was proposed, and the applied index after it.
-    confirming: Mutex<Option<(Instant, u64)>>,
     /// Admits one incoming snapshot at a time.
     receiving: Semaphore,
     is_asleep: AtomicBool,
+    /// Whether elections are off because the replica sleeps, or has only just woken.
+    is_election_paused: AtomicBool,
     client_calls: watch::Sender<u64>,
     client_versions: std::sync::Mutex<callers::ClientVersions>,
     _watcher: Owned,
@@ -242,14 +251,13 @@ impl Consensus {
         (tuning, forgets_leader, roster): (RaftTuning, bool, Roster),
     ) -> Result<Self, RaftStoreError> {
         ScopedRuntime::seed(host.entropy.as_ref());
-        let mut log = LogStore::open(kv, host.disk.clone())
+        let log = LogStore::open(kv, host.disk.clone())
             .await?
             .never_ahead_of(catalogue.clone())
-            .restarting_as_candidate(own)
             .forgetting_leader(forgets_leader);
-        let voted = log.vote().unwrap_or_default().leader_id;
-        let own_last =
-            log.get_log_state().await.map_err(|e| RaftStoreError::Start(e.to_string()))?.last_log_id;
+        let voted = log.vote().map(|vote| vote.leader_id);
+        let own_last = log.last();
+        let election_timeout = Duration::from_millis(tuning.election_max_ms);
         let last_contact = LastContact::default();
         let pause = Duration::from_millis(tuning.heartbeat_ms);
         let superseded = Superseded::default();
@@ -263,6 +271,7 @@ impl Consensus {
             superseded: superseded.clone(),
             reachability: reachability.clone(),
             pause,
+            lease: election_timeout,
         };
         let reader = log.reader();
         let retention = Retention::default();
@@ -270,7 +279,7 @@ impl Consensus {
             .with_peer_identity(identity.clone())
             .with_retention(retention.clone())
             .with_transfers(transfers.clone());
-        let config = Arc::new(Config { enable_elect: false, ..tuning.config()? });
+        let config = Arc::new(tuning.config()?);
         let replica = Replica::new(own.0, config, network.clone(), log, machine).await;
         // openraft reduces our errors to text, so ask the stores whether they found corruption.
         let failed = |why: String| match catalogue.damage().or_else(|| reader.damage()) {
@@ -281,20 +290,18 @@ impl Consensus {
         retention.start(reader.written());
         let metrics = replica.metrics();
         let keep_logs = tuning.keep_logs;
-        transfers.set_caught_up_check(move |node| has_caught_up(&metrics.borrow(), node, keep_logs));
+        transfers.set_caught_up_check(move |node| has_caught_up(&metrics.borrow_watched(), node, keep_logs));
         // openraft publishes its metrics only after its first write. Until then they show term 0.
-        let has_vote = |now: &Metrics| now.vote.leader_id >= voted || now.running_state.is_err();
-        let loaded = replica.metrics().wait_for(has_vote).await.map(drop);
+        let has_vote = |now: &Metrics| Some(now.vote.leader_id) >= voted || now.running_state.is_err();
+        let loaded = replica.metrics().wait_until(has_vote).await.map(drop);
         loaded.map_err(|e| failed(e.to_string()))?;
         let (send, leadership) = watch::channel(Leadership::default());
         let watching = watch_leadership(own, replica.metrics(), send);
-        let election_timeout = Duration::from_millis(tuning.election_max_ms);
-        let backoff = election_backoff::run(replica.clone(), last_contact.clone(), election_timeout);
         let candidate = replica.clone();
         let elections = async move {
             pre_vote::run(&candidate, network, own_last, election_timeout).await;
             candidate.runtime_config().elect(true);
-            backoff.await;
+            std::future::pending().await
         };
         let watcher = Owned::spawn(async move {
             tokio::select! {
@@ -323,9 +330,9 @@ impl Consensus {
             leadership,
             admission: Admission::new(),
             confirmed: AtomicU64::new(0),
-            confirming: Mutex::default(),
             receiving: Semaphore::new(1),
             is_asleep: AtomicBool::new(false),
+            is_election_paused: AtomicBool::new(false),
             client_calls: watch::Sender::new(0),
             client_versions: Default::default(),
             _watcher: watcher,
@@ -341,7 +348,7 @@ impl Consensus {
         meta: SnapshotMeta,
         parts: SnapshotStream,
     ) -> Result<Vote, ApiError> {
-        let own = self.inner.replica.metrics().borrow().vote;
+        let own = self.inner.replica.metrics().borrow_watched().vote;
         if own > vote {
             return Ok(own);
         }
@@ -353,7 +360,7 @@ impl Consensus {
             return Err(ApiError::Invalid("the Raft snapshot does not match its metadata".into()));
         }
         self.check_snapshot_history(&received, vote)?;
-        let snapshot = Snapshot { meta, snapshot: Box::new(CatalogueSnapshot::Received(Box::new(received))) };
+        let snapshot = Snapshot { meta, snapshot: CatalogueSnapshot::Received(Box::new(received)) };
         let installed = self.inner.replica.install_full_snapshot(vote, snapshot).await;
         Ok(installed.map_err(|e| ApiError::Internal(e.to_string()))?.vote)
     }
@@ -412,29 +419,25 @@ impl Consensus {
     /// Makes this leader yield if it cannot be reached, and returns whether it is yielding.
     ///
     /// It counts as unreachable when most voters have answered it for `long` but have not called
-    /// it; `calls` says which ones have. It then stops sending appends for a while, so that they
-    /// elect another leader.
+    /// it; `calls` says which ones have. It then hands over to the one with the longest log.
     pub(crate) async fn yield_if_unreachable(&self, long: Duration, calls: impl Fn(NodeId) -> bool) -> bool {
         let reachability = &self.inner.reachability;
         let mut quiet = self.status().voters;
         // More than this many voters can elect a leader without this node.
         let half = quiet.len() / 2;
         quiet.retain(|node| *node != self.inner.own && !calls(*node));
-        if quiet.len() > half && reachability.may_mute() {
-            let timeout = Duration::from_millis(self.inner.tuning.election_max_ms);
-            // On a high-latency link a heartbeat times out before its answer arrives. An append
-            // with an entry has a longer timeout.
-            self.commit_noop(Instant::now() + timeout).await;
-            quiet.retain(|node| reachability.answers(*node, long, timeout));
-            if quiet.len() > half {
-                tracing::warn!(
-                    "most voters cannot reach this leader, so it steps down; check its firewall \
-                     and advertised address"
-                );
-                reachability.mute(3 * timeout);
-            }
+        let timeout = Duration::from_millis(self.inner.tuning.election_max_ms);
+        quiet.retain(|node| reachability.answers(*node, long, timeout));
+        if quiet.len() <= half || !reachability.may_step_down() {
+            return false;
         }
-        reachability.is_muted()
+        let matched = self.inner.replica.metrics().borrow_watched().replication.clone().unwrap_or_default();
+        let Some(next) = quiet.iter().max_by_key(|node| matched.get(&node.0)) else { return false };
+        tracing::warn!(
+            "most voters cannot reach this leader, so it steps down; check its firewall and advertised address"
+        );
+        reachability.note_step_down(3 * timeout);
+        self.inner.replica.trigger().transfer_leader(next.0).await.is_ok()
     }
     /// Records another node's wall clock, in Unix milliseconds. 0 means unknown.
     pub(crate) fn note_clock(&self, node: NodeId, clock_ms: u64) {
@@ -476,7 +479,7 @@ impl Consensus {
     /// The era of this replica's log, or `None` if it has neither a vote nor an entry.
     pub(crate) fn era(&self) -> Option<u32> {
         let metrics = self.inner.replica.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let term = metrics.vote.leader_id.term.max(self.inner.log.voted());
         (term > 0 || metrics.last_log_index.is_some()).then(|| era_of(term))
     }
@@ -528,7 +531,7 @@ impl Consensus {
         self.inner.retention.raise_budget(bytes);
     }
     /// Backpressure for appends: waits while many committed entries are not applied, because
-    /// openraft queues them in memory. The wait is too short to cause an election.
+    /// they are read into memory together. The wait is too short to cause an election.
     pub(crate) async fn wait_for_apply(&self) {
         let wanted = self.inner.log.committed().saturating_sub(RAFT_UNAPPLIED_ENTRIES_MAX);
         if self.inner.catalogue.applied() < wanted {
@@ -549,7 +552,7 @@ impl Consensus {
     /// The current Raft state of this replica.
     pub fn status(&self) -> ReplicaStatus {
         let metrics = self.inner.replica.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let members = metrics.membership_config.membership();
         ReplicaStatus {
             leadership: leadership_of(self.inner.own, &metrics),
@@ -557,7 +560,7 @@ impl Consensus {
             applied: metrics.last_applied.map_or(0, |id| id.index),
             confirmed: self.inner.confirmed.load(Ordering::Relaxed),
             voters: members.voter_ids().map(NodeId).collect(),
-            learners: members.learner_ids().map(NodeId).collect(),
+            learners: members.non_write_voter_ids().map(NodeId).collect(),
             stopped: metrics.running_state.as_ref().err().map(ToString::to_string),
         }
     }
@@ -570,7 +573,7 @@ impl Consensus {
         let mut metrics = self.inner.replica.metrics();
         tokio::select! {
             biased;
-            stopped = metrics.wait_for(|m| m.running_state.is_err()) => match stopped {
+            stopped = metrics.wait_until(|m| m.running_state.is_err()) => match stopped {
                 Ok(now) => now.running_state.as_ref().err().map_or_else(String::new, ToString::to_string),
                 Err(_) => "shut down".into(),
             },
@@ -596,7 +599,7 @@ impl Consensus {
         if self.is_guest() {
             return;
         }
-        if let Err(e) = self.inner.replica.shutdown().await {
+        if let Err(e) = self.inner.replica.try_shutdown().await {
             tracing::error!(error = %e, "shut down Raft");
         } else if let Some(index) = self.inner.retention.purge_at_stop()
             && let Err(error) = self.inner.log.purge_stopped(index).await
@@ -627,7 +630,7 @@ fn has_caught_up(metrics: &Metrics, node: NodeId, keep_logs: u64) -> bool {
 
 async fn watch_leadership(
     own: NodeId,
-    mut metrics: watch::Receiver<Metrics>,
+    mut metrics: WatchReceiverOf<Types, Metrics>,
     send: watch::Sender<Leadership>,
 ) {
     loop {
@@ -637,7 +640,7 @@ async fn watch_leadership(
         };
         send.send_if_modified(|was| std::mem::replace(was, now) != now);
         if let Some(why) = stopped {
-            if !matches!(why, openraft::error::Fatal::Stopped) {
+            if !matches!(why, openraft::errors::Fatal::Stopped) {
                 tracing::error!(error = %why, "catalogue replica has stopped; this node no longer votes");
             }
             return;

@@ -3,11 +3,13 @@
 //! Any other candidate with an old log loses its election. A sole voter needs no vote, and as leader
 //! it would overwrite what the other replicas have committed. So it asks them where their logs end.
 
+use crate::raft::Replica;
 use crate::raft::network::{Link, Network};
-use crate::raft::types::{LogId, Metrics, Replica, Vote};
+use crate::raft::types::{LogId, Metrics, Vote};
 use farshore_core::id::NodeId;
 use futures_util::future::join_all;
-use openraft::network::{RPCOption, RaftNetwork, RaftNetworkFactory};
+use openraft::async_runtime::WatchReceiver;
+use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::VoteRequest;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -16,7 +18,7 @@ use tokio::time::{sleep, timeout};
 /// Learners get `patience` to answer, because the cluster must work without them.
 pub(super) async fn run(replica: &Replica, network: Network, own_last: Option<LogId>, patience: Duration) {
     let mut metrics = replica.metrics();
-    let at_start = metrics.borrow().clone();
+    let at_start = metrics.borrow_watched().clone();
     if !is_sole_voter(&at_start) {
         return;
     }
@@ -26,7 +28,7 @@ pub(super) async fn run(replica: &Replica, network: Network, own_last: Option<Lo
         |now: &Metrics| now.current_term > at_start.current_term && now.vote.leader_id.node_id == now.id;
     let answers = tokio::select! {
         biased;
-        _ = metrics.wait_for(has_campaigned) => return,
+        _ = metrics.wait_until(has_campaigned) => return,
         answers = ask_learners(&at_start, network, patience) => answers,
     };
     let ahead = answers.into_iter().filter(|(last, _)| proves_rollback(at_start.id, own_last, *last)).max();
@@ -36,7 +38,7 @@ pub(super) async fn run(replica: &Replica, network: Network, own_last: Option<Lo
          is no other voter, see docs/cluster/outages.md"
     );
     // An error means that the replica has stopped.
-    let _ = metrics.wait_for(|now| !is_sole_voter(now) || now.last_applied >= Some(last)).await;
+    let _ = metrics.wait_until(|now| !is_sole_voter(now) || now.last_applied >= Some(last)).await;
 }
 
 fn is_sole_voter(metrics: &Metrics) -> bool {
@@ -74,11 +76,11 @@ async fn last_log_id(mut link: Link, vote: Vote, pause: Duration, ttl: Duration)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use openraft::CommittedLeaderId;
+    use crate::raft::types::LeaderId;
 
     #[test]
     fn only_an_entry_that_the_sole_voter_once_had_proves_a_rollback() {
-        let entry = |term, leader, index| LogId::new(CommittedLeaderId::new(term, leader), index);
+        let entry = |term, leader, index| LogId::new(LeaderId { term, node_id: leader }, index);
         for (own_last, theirs, expected) in [
             (entry(2, 1, 9), entry(2, 1, 9), false),
             (entry(2, 1, 9), entry(1, 7, 20), false),

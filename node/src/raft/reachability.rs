@@ -37,8 +37,8 @@ pub(crate) struct Reachability(Arc<Mutex<State>>);
 #[derive(Default)]
 struct State {
     calls: BTreeMap<NodeId, Calls>,
-    /// When this leader's current mute period ends, and the backoff before the next may begin.
-    muted: Option<(Instant, Duration)>,
+    /// When this node last stepped down, and how long it waits before it does so again.
+    stepped_down: Option<(Instant, Duration)>,
 }
 
 /// Recent calls between this node and one peer.
@@ -122,22 +122,17 @@ impl Reachability {
         let answered = self.state().calls.get(&node).and_then(|calls| calls.answered);
         answered.is_some_and(|series| series.lasts(long, lately))
     }
-    /// Stops this leader's appends for `span`. The backoff before the next mute period doubles each
-    /// time: the lack of calls may have another cause, and the cluster must not keep losing its
-    /// leader.
-    pub(crate) fn mute(&self, span: Duration) {
+    /// Records that this leader steps down. The backoff starts at `first` and doubles each time: the
+    /// lack of calls may have another cause, and the cluster must not keep losing its leader.
+    pub(crate) fn note_step_down(&self, first: Duration) {
         let mut state = self.state();
         let longest = Duration::from_millis(STEP_DOWN_BACKOFF_MAX_MS);
-        let backoff = state.muted.map_or(span, |(_, backoff)| (2 * backoff).min(longest));
-        state.muted = Some((Instant::now() + span, backoff));
+        let backoff = state.stepped_down.map_or(first, |(_, backoff)| (2 * backoff).min(longest));
+        state.stepped_down = Some((Instant::now(), backoff));
     }
-    /// Whether this leader's appends are suspended.
-    pub(crate) fn is_muted(&self) -> bool {
-        self.state().muted.is_some_and(|(until, _)| Instant::now() < until)
-    }
-    /// Whether the backoff after the last mute period has elapsed.
-    pub(crate) fn may_mute(&self) -> bool {
-        self.state().muted.is_none_or(|(until, backoff)| until.elapsed() >= backoff)
+    /// Whether the backoff after the last step down has elapsed.
+    pub(crate) fn may_step_down(&self) -> bool {
+        self.state().stepped_down.is_none_or(|(at, backoff)| at.elapsed() >= backoff)
     }
 }
 
@@ -172,16 +167,15 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_backoff_between_mute_periods_doubles() {
+    async fn the_backoff_between_steps_down_doubles() {
         let reachability = Reachability::default();
         for backoff in [1, 2, 4] {
-            assert!(reachability.may_mute());
-            reachability.mute(SECOND);
-            assert!(reachability.is_muted());
-            tokio::time::sleep(SECOND * backoff).await;
-            assert!(!reachability.may_mute());
+            assert!(reachability.may_step_down());
+            reachability.note_step_down(SECOND);
+            tokio::time::sleep(SECOND * (backoff - 1)).await;
+            assert!(!reachability.may_step_down());
             tokio::time::sleep(SECOND).await;
         }
-        assert!(reachability.may_mute());
+        assert!(reachability.may_step_down());
     }
 }

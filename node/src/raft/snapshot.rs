@@ -2,7 +2,7 @@
 //! Neither side holds more than one page in memory, and a broken stream installs nothing.
 
 use super::encoding::{MESSAGE_VERSION, open_message, seal_message};
-use super::types::{LogId, SnapshotMeta, StorageError, StoredMembership, Vote};
+use super::types::{SnapshotMeta, Types, Vote};
 use crate::catalogue::{
     Catalogue, CatalogueError, Counts, ImagePage, ImageReader, ImageRow, ImageWriter, NoteKey, StateHash,
 };
@@ -20,7 +20,7 @@ use farshore_proto::wire::snapshot_part::Part;
 use farshore_proto::wire::{SnapshotClose, SnapshotPage, SnapshotPart, SnapshotRow};
 use futures_util::Stream;
 use futures_util::stream;
-use openraft::StorageIOError;
+use openraft::type_config::alias::SnapshotOf;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -28,6 +28,9 @@ use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use tonic::Streaming;
+
+/// A Raft snapshot with its metadata.
+pub(crate) type Snapshot = SnapshotOf<Types, CatalogueSnapshot>;
 
 /// openraft's snapshot data.
 pub enum CatalogueSnapshot {
@@ -69,9 +72,11 @@ pub fn open_note<T: for<'a> Deserialize<'a> + Default>(note: Option<Vec<u8>>) ->
 
 /// Builds a snapshot's metadata from the notes inside it, so that sender and receiver derive the
 /// same value.
-fn describe(applied: Option<LogId>, membership: StoredMembership) -> SnapshotMeta {
-    let snapshot_id = applied.map_or_else(|| "empty".into(), |id| format!("{}-{}", id.leader_id, id.index));
-    SnapshotMeta { last_log_id: applied, last_membership: membership, snapshot_id }
+fn describe(
+    note: impl Fn(NoteKey) -> Result<Option<Vec<u8>>, CatalogueError>,
+) -> Result<SnapshotMeta, CatalogueError> {
+    let last_log_id = open_note(note(NoteKey::Applied)?)?;
+    Ok(SnapshotMeta { last_log_id, last_membership: open_note(note(NoteKey::Membership)?)? })
 }
 
 impl Frozen {
@@ -82,8 +87,7 @@ impl Frozen {
 
     /// The snapshot's metadata.
     pub(crate) fn meta(&self) -> Result<SnapshotMeta, CatalogueError> {
-        let applied: Option<LogId> = open_note(self.writer.note(NoteKey::Applied)?)?;
-        Ok(describe(applied, open_note(self.writer.note(NoteKey::Membership)?)?))
+        describe(|key| self.writer.note(key))
     }
 
     /// The snapshot's row counts.
@@ -107,7 +111,7 @@ impl Frozen {
         open: Bytes,
         era: u32,
         progress: StreamProgress,
-        failed: oneshot::Sender<StorageError>,
+        failed: oneshot::Sender<CatalogueError>,
     ) -> impl Stream<Item = SnapshotPart> + Send + 'static {
         let sending = Sending { writer: self.writer, open: Some(open), failed: Some(failed), closed: false };
         stream::unfold(sending, move |mut sending| {
@@ -123,7 +127,7 @@ impl Frozen {
 struct Sending {
     writer: ImageWriter,
     open: Option<Bytes>,
-    failed: Option<oneshot::Sender<StorageError>>,
+    failed: Option<oneshot::Sender<CatalogueError>>,
     closed: bool,
 }
 
@@ -147,7 +151,7 @@ impl Sending {
                 if let Some(failed) = self.failed.take() {
                     // The receiver is gone if the call has just ended. The next call then hits the
                     // same error.
-                    let _ = failed.send(StorageIOError::read_snapshot(None, &e).into());
+                    let _ = failed.send(e);
                 }
                 None
             }
@@ -162,8 +166,7 @@ impl Received {
     }
     /// The metadata of the staged snapshot.
     pub(crate) fn meta(&self) -> Result<SnapshotMeta, CatalogueError> {
-        let applied: Option<LogId> = open_note(self.reader.note(NoteKey::Applied)?)?;
-        Ok(describe(applied, open_note(self.reader.note(NoteKey::Membership)?)?))
+        describe(|key| self.reader.note(key))
     }
     /// Whether it would replace `own` without continuing its history. An older snapshot is never installed.
     pub(super) fn contradicts(&self, own: &Frozen) -> Result<bool, CatalogueError> {

@@ -1,5 +1,6 @@
-//! An in-memory disk for this module's tests, with fault injection.
+//! For tests: an in-memory disk with fault injection, and log ids.
 
+use super::types::{LeaderId, LogId};
 use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_core::host::{Disk, DiskFile, Space};
@@ -86,4 +87,9 @@ impl Disk for SlotDisk {
     async fn space(&self) -> io::Result<Space> {
         unused()
     }
+}
+
+/// The id of an entry of term 0.
+pub(crate) fn log_id(index: u64) -> LogId {
+    LogId::new(LeaderId { term: 0, node_id: 0 }, index)
 }

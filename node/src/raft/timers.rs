@@ -3,6 +3,7 @@
 use super::Consensus;
 use farshore_core::id::NodeId;
 use futures_util::FutureExt;
+use openraft::async_runtime::WatchReceiver;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -11,7 +12,7 @@ impl Consensus {
     /// Stands for election now.
     pub(crate) fn campaign(&self) {
         // A trigger only queues a message, and fails only if the replica has stopped.
-        self.inner.replica.trigger().elect().now_or_never();
+        self.inner.replica.trigger().elect(false).now_or_never();
     }
 
     /// Stops heartbeats and election timeouts. All nodes count as in contact meanwhile.
@@ -20,6 +21,8 @@ impl Consensus {
             return;
         }
         self.inner.is_asleep.store(true, Ordering::Relaxed);
+        self.inner.is_election_paused.store(true, Ordering::Relaxed);
+        self.inner.replica.runtime_config().elect(false);
         self.inner.replica.runtime_config().tick(false);
     }
 
@@ -30,13 +33,15 @@ impl Consensus {
         }
         running.for_each(|node| self.note_contact(node));
         self.inner.is_asleep.store(false, Ordering::Relaxed);
-        self.inner.replica.runtime_config().tick(self.is_leader());
+        self.inner.replica.runtime_config().tick(true);
     }
 
     /// Resumes election timeouts, once the leader has had the time for a heartbeat.
     pub(crate) fn resume_elections(&self, awake: Duration) {
-        if awake >= Duration::from_millis(self.inner.tuning.election_max_ms) {
-            self.inner.replica.runtime_config().tick(true);
+        if awake >= Duration::from_millis(self.inner.tuning.election_max_ms)
+            && self.inner.is_election_paused.swap(false, Ordering::Relaxed)
+        {
+            self.inner.replica.runtime_config().elect(true);
         }
     }
 
@@ -52,13 +57,13 @@ impl Consensus {
     /// Resolves once the log has an entry after `index`, or the replica is gone.
     pub(crate) fn logged_beyond(&self, index: u64) -> impl Future<Output = ()> + use<> {
         let mut metrics = self.inner.replica.metrics();
-        async move { drop(metrics.wait_for(|now| now.last_log_index > Some(index)).await) }
+        async move { drop(metrics.wait_until(|now| now.last_log_index > Some(index)).await) }
     }
 
     /// Resolves once this replica has applied an entry after `index`. Cancel-safe.
     pub(crate) async fn applied_beyond(&self, index: u64) {
         let mut metrics = self.inner.replica.metrics();
-        if metrics.wait_for(|now| now.last_applied.is_some_and(|id| id.index > index)).await.is_err() {
+        if metrics.wait_until(|now| now.last_applied.is_some_and(|id| id.index > index)).await.is_err() {
             std::future::pending().await
         }
     }

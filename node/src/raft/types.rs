@@ -5,12 +5,14 @@
 //! every task of a node.
 
 use super::encoding::{Payload, PayloadError, open_message, seal_message};
-use super::snapshot::CatalogueSnapshot;
 use bytes::Bytes;
 use farshore_core::catalogue::Reply;
 use farshore_core::host::Entropy;
 use farshore_core::host::task;
-use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
+use openraft::type_config::alias;
+use openraft::{AsyncRuntime, OptionalSend};
+use openraft_rt_tokio::{TokioInstant, TokioMpsc, TokioMutex, TokioOneshot, TokioRuntime, TokioWatch};
+use std::convert::Infallible;
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -22,30 +24,25 @@ openraft::declare_raft_types!(
         R = Reply,
         NodeId = u64,
         Node = openraft::BasicNode,
-        SnapshotData = CatalogueSnapshot,
         AsyncRuntime = ScopedRuntime,
 );
 
-/// A running Raft replica.
-pub type Replica = openraft::Raft<Types>;
+/// A term and a node that was a candidate in it.
+pub type LeaderId = alias::LeaderIdOf<Types>;
 /// Position of an entry: the leader that wrote it, and its index.
-pub type LogId = openraft::LogId<u64>;
+pub type LogId = alias::LogIdOf<Types>;
 /// A term and the node that a replica voted for in it.
-pub type Vote = openraft::Vote<u64>;
+pub type Vote = alias::VoteOf<Types>;
 /// The content of a log entry.
-pub type EntryPayload = openraft::EntryPayload<Types>;
+pub type EntryPayload = alias::EntryPayloadOf<Types>;
 /// One entry of the log.
-pub type Entry = openraft::Entry<Types>;
+pub type Entry = alias::DefaultEntryOf<Types>;
 /// Voters and learners, with the id of the entry that set them.
-pub type StoredMembership = openraft::StoredMembership<u64, openraft::BasicNode>;
+pub type StoredMembership = alias::StoredMembershipOf<Types>;
 /// The metadata of a Raft snapshot.
-pub type SnapshotMeta = openraft::SnapshotMeta<u64, openraft::BasicNode>;
-/// A Raft snapshot with its metadata.
-pub(crate) type Snapshot = openraft::Snapshot<Types>;
-/// A storage failure. It stops the replica.
-pub(crate) type StorageError = openraft::StorageError<u64>;
+pub type SnapshotMeta = alias::SnapshotMetaOf<Types>;
 /// openraft's report of its own state.
-pub(crate) type Metrics = openraft::RaftMetrics<u64, openraft::BasicNode>;
+pub(crate) type Metrics = openraft::RaftMetrics<Types>;
 
 /// Version byte of a log entry in an incremental export.
 const ENTRY_VERSION: u8 = 1;
@@ -61,8 +58,8 @@ pub(crate) fn open_entry(bytes: &[u8]) -> Result<Entry, PayloadError> {
 }
 
 /// openraft's async runtime, on top of the host interface.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct ScopedRuntime;
+#[derive(Debug)]
+pub struct ScopedRuntime(TokioRuntime);
 
 /// Random state for tasks outside any scope. Such tasks exist only in production.
 static UNSCOPED: AtomicU64 = AtomicU64::new(0);
@@ -81,23 +78,18 @@ impl ScopedRuntime {
 /// secrets.
 pub struct TaskRng;
 
-impl rand08::RngCore for TaskRng {
-    fn next_u32(&mut self) -> u32 {
-        (self.next_u64() >> 32) as u32
+impl rand_core::TryRng for TaskRng {
+    type Error = Infallible;
+
+    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+        Ok((self.try_next_u64()? >> 32) as u32)
     }
-    fn next_u64(&mut self) -> u64 {
-        task::task_random()
-            .unwrap_or_else(|| task::splitmix(UNSCOPED.fetch_add(GAMMA, Ordering::Relaxed), GAMMA))
+    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+        let unscoped = || task::splitmix(UNSCOPED.fetch_add(GAMMA, Ordering::Relaxed), GAMMA);
+        Ok(task::task_random().unwrap_or_else(unscoped))
     }
-    fn fill_bytes(&mut self, bytes: &mut [u8]) {
-        for chunk in bytes.chunks_mut(8) {
-            let value = self.next_u64().to_le_bytes();
-            chunk.iter_mut().zip(value).for_each(|(to, from)| *to = from);
-        }
-    }
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), rand08::Error> {
-        self.fill_bytes(bytes);
-        Ok(())
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
+        rand_core::utils::fill_bytes_via_next_word(bytes, || self.try_next_u64())
     }
 }
 
@@ -105,13 +97,14 @@ impl AsyncRuntime for ScopedRuntime {
     type JoinError = tokio::task::JoinError;
     type JoinHandle<T: OptionalSend + 'static> = tokio::task::JoinHandle<T>;
     type Sleep = tokio::time::Sleep;
-    type Instant = tokio::time::Instant;
+    type Instant = TokioInstant;
     type TimeoutError = tokio::time::error::Elapsed;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = tokio::time::Timeout<T>;
     type ThreadLocalRng = TaskRng;
-    type OneshotSender<T: OptionalSend> = <TokioRuntime as AsyncRuntime>::OneshotSender<T>;
-    type OneshotReceiver<T: OptionalSend> = <TokioRuntime as AsyncRuntime>::OneshotReceiver<T>;
-    type OneshotReceiverError = <TokioRuntime as AsyncRuntime>::OneshotReceiverError;
+    type Mpsc = TokioMpsc;
+    type Watch = TokioWatch;
+    type Oneshot = TokioOneshot;
+    type Mutex<T: OptionalSend + 'static> = TokioMutex<T>;
 
     fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
     where
@@ -124,7 +117,7 @@ impl AsyncRuntime for ScopedRuntime {
         tokio::time::sleep(duration)
     }
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        tokio::time::sleep_until(deadline)
+        TokioRuntime::sleep_until(deadline)
     }
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
         duration: Duration,
@@ -136,7 +129,7 @@ impl AsyncRuntime for ScopedRuntime {
         at: Self::Instant,
         future: F,
     ) -> Self::Timeout<R, F> {
-        tokio::time::timeout_at(at, future)
+        TokioRuntime::timeout_at(at, future)
     }
     fn is_panic(error: &Self::JoinError) -> bool {
         error.is_panic()
@@ -144,7 +137,10 @@ impl AsyncRuntime for ScopedRuntime {
     fn thread_rng() -> Self::ThreadLocalRng {
         TaskRng
     }
-    fn oneshot<T: OptionalSend>() -> (Self::OneshotSender<T>, Self::OneshotReceiver<T>) {
-        TokioRuntime::oneshot()
+    fn new(threads: usize) -> Self {
+        ScopedRuntime(TokioRuntime::new(threads))
+    }
+    fn block_on<F: Future<Output = T>, T>(&mut self, future: F) -> T {
+        self.0.block_on(future)
     }
 }

@@ -109,6 +109,8 @@ pub const RULES: &[(&str, Who)] = &[
     ("Compaction/CopyChunks", Nodes),
     ("Raft/Append", Nodes),
     ("Raft/Vote", Nodes),
+    ("Raft/PreVote", Nodes),
+    ("Raft/TransferLeader", Nodes),
     ("Raft/InstallSnapshot", Nodes),
     ("Raft/Propose", Nodes),
     ("Raft/ReadIndex", Nodes),

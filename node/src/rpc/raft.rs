@@ -6,6 +6,7 @@
 use super::auth::Gate;
 use crate::raft::encoding::{MESSAGE_VERSION, open_message, seal_message, seal_reply};
 use crate::raft::era::era_of;
+use crate::raft::messages::{Appended, open_vote_request};
 use crate::raft::peer_identity::Purpose;
 use crate::raft::snapshot::SnapshotStream;
 use crate::raft::types::{Entry, LogId, Types, Vote};
@@ -21,7 +22,7 @@ use farshore_proto::wire::{
     GiveUpVoteReply, GiveUpVoteRequest, HeartbeatReply, HeartbeatRequest, RaftMessage, ReadIndexReply,
     ReadIndexRequest, SnapshotPart,
 };
-use openraft::raft::{AppendEntriesRequest, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tonic::{Request, Response, Status, Streaming};
@@ -79,6 +80,20 @@ impl RaftService {
             && era <= self.consensus.era())
     }
 
+    /// Decodes and checks a request for a vote or a pre-vote.
+    async fn vote_request(&self, request: &Request<RaftMessage>) -> Result<VoteRequest<Types>, ApiError> {
+        let from = self.node(request, Purpose::Lead).await?;
+        let asked =
+            open_vote_request(&request.get_ref().body).map_err(|e| ApiError::Invalid(e.to_string()))?;
+        check_sender(from, asked.vote.leader_id.node_id)?;
+        self.check_vote(&asked.vote)?;
+        if asked.vote.is_committed() {
+            return Err(ApiError::Invalid("request for a vote that was already won".into()));
+        }
+        self.consensus.note_contact(from);
+        Ok(asked)
+    }
+
     /// Checks the era of an openraft message, which is always that of its vote.
     fn check_vote(&self, vote: &Vote) -> Result<(), ApiError> {
         self.consensus.check_era(Some(era_of(vote.leader_id.term)))
@@ -102,8 +117,8 @@ fn seal<T: Serialize>(answer: &T) -> Response<RaftMessage> {
     Response::new(RaftMessage { body: seal_message(MESSAGE_VERSION, answer), era_plus_one: 0 })
 }
 
-/// Rejects entries newer than the sender's vote. openraft reads the log at send time, so a deposed
-/// leader could send its successor's entries under its own vote, after an entry that the successor
+/// Rejects entries newer than the sender's vote. A deposed leader of feature level 15 could
+/// send its successor's entries under its own vote, after an entry that the successor
 /// has replaced.
 fn check_not_newer_than_vote(vote: &Vote, last: Option<LogId>) -> Result<(), ApiError> {
     if last.is_some_and(|last| last.leader_id > vote.leader_id) {
@@ -155,19 +170,25 @@ impl wire::raft_server::Raft for RaftService {
         if !append.entries.is_empty() {
             self.consensus.wait_for_apply().await;
         }
-        Ok(seal(&self.consensus.replica().append_entries(append).await.map_err(stopped)?))
+        Ok(seal(&Appended::of(self.consensus.replica().append_entries(append).await.map_err(stopped)?)))
     }
 
     async fn vote(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
+        let asked = self.vote_request(&request).await?;
+        Ok(seal(&self.consensus.replica().vote(asked).await.map_err(stopped)?))
+    }
+
+    async fn pre_vote(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
+        let asked = self.vote_request(&request).await?;
+        Ok(seal(&self.consensus.replica().pre_vote(asked).await.map_err(stopped)?))
+    }
+
+    async fn transfer_leader(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
         let from = self.node(&request, Purpose::Lead).await?;
-        let vote: VoteRequest<u64> = open(request.get_ref())?;
-        check_sender(from, vote.vote.leader_id.node_id)?;
-        self.check_vote(&vote.vote)?;
-        if vote.vote.is_committed() {
-            return Err(ApiError::Invalid("request for a vote that was already won".into()).into());
-        }
-        self.consensus.note_contact(from);
-        Ok(seal(&self.consensus.replica().vote(vote).await.map_err(stopped)?))
+        let transfer: TransferLeaderRequest<Types> = open(request.get_ref())?;
+        check_sender(from, transfer.from_leader().leader_id.node_id)?;
+        self.check_vote(transfer.from_leader())?;
+        Ok(seal(&self.consensus.replica().handle_transfer_leader(transfer).await.map_err(stopped)?))
     }
 
     async fn install_snapshot(
@@ -234,10 +255,11 @@ impl wire::raft_server::Raft for RaftService {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use openraft::{CommittedLeaderId, EntryPayload};
+    use crate::raft::types::LeaderId;
+    use openraft::EntryPayload;
 
     fn id(term: u64, index: u64) -> LogId {
-        LogId::new(CommittedLeaderId::new(term, 1), index)
+        LogId::new(LeaderId { term, node_id: 1 }, index)
     }
     fn entries(ids: &[(u64, u64)]) -> Vec<Entry> {
         ids.iter()
@@ -254,7 +276,7 @@ mod tests {
                 && check_not_newer_than_vote(&vote, Some(id(2, 9))).is_ok()
         );
         assert!(check_not_newer_than_vote(&vote, Some(id(4, 2))).is_err());
-        let later_in_the_term = LogId::new(CommittedLeaderId::new(3, 2), 9);
+        let later_in_the_term = LogId::new(LeaderId { term: 3, node_id: 2 }, 9);
         assert!(check_not_newer_than_vote(&vote, Some(later_in_the_term)).is_err());
     }
 

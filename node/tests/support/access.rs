@@ -270,6 +270,8 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
         "History/ReadHeaders" => refused(history.read_headers(wire::ReadHeadersRequest::default()).await),
         "Raft/Append" => refused(raft.append(message()).await),
         "Raft/Vote" => refused(raft.vote(message()).await),
+        "Raft/PreVote" => refused(raft.pre_vote(message()).await),
+        "Raft/TransferLeader" => refused(raft.transfer_leader(message()).await),
         "Raft/InstallSnapshot" => {
             refused(raft.install_snapshot(stream::iter([wire::SnapshotPart::default()])).await)
         }

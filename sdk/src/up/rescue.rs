@@ -1,8 +1,8 @@
 //! What a store carries for a restore without Farshore: the independent reader, and the specification.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use farshore_client::files::own::RESCUE_FILES;
 use farshore_core::id::hex;
-use aws_lc_rs::digest::{SHA256, digest};
 
 const READER: &str = include_str!("rescue/reader/farshore_reader.py");
 

@@ -175,7 +175,7 @@ impl Page {
         let command = Command::ChangeRepository { repo: REPO, change };
         let proposal = Proposal { time_ms: 300, actor: Actor::Client("me".parse().unwrap()), command };
         let entry = raft::Entry {
-            log_id: LogId::new(openraft::CommittedLeaderId::new(2, 7), 9),
+            log_id: LogId::new(farshore_node::raft::types::LeaderId { term: 2, node_id: 7 }, 9),
             payload: EntryPayload::Normal(Payload::seal(&proposal).unwrap()),
         };
         let mut part = PartBuilder::default();

@@ -8,6 +8,7 @@ use crate::raft::encoding::{
     MESSAGE_VERSION, Payload, PayloadError, SECOND_VERSION_FROM, open_asked, open_message, open_reply,
     seal_asked, seal_message, seal_reply,
 };
+use crate::raft::types::LeaderId;
 use crate::raft::types::{Entry, EntryPayload, LogId, open_entry, seal_entry};
 use crate::testkit::{Fixtures, variants};
 use farshore_core::catalogue::command::PackCommitted;
@@ -17,7 +18,6 @@ use farshore_core::id::*;
 use farshore_core::policy::Policy;
 use farshore_core::shard::{PackInfo, ShardHeader};
 use farshore_core::topology::{Change, Intent, Name, NodeRecord, NodeState};
-use openraft::CommittedLeaderId;
 use serde::{Serialize, de::DeserializeOwned};
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -650,11 +650,12 @@ fn framing_formats_have_fixtures() {
     let kept = fixtures.kept("command passed on", &seal_asked(&asked));
     assert_eq!(open_asked(&kept), Ok(asked));
 
-    let log_id = LogId::new(CommittedLeaderId::new(1 << 32 | 1, NODE.0), 300);
+    let log_id = LogId::new(LeaderId { term: 1 << 32 | 1, node_id: NODE.0 }, 300);
     let members = openraft::Membership::new(
         vec![BTreeSet::from([1])],
         std::collections::BTreeMap::from([(1, openraft::BasicNode::new("h:1"))]),
-    );
+    )
+    .unwrap();
     for (name, payload) in [
         ("log entry blank", EntryPayload::Blank),
         ("log entry command", EntryPayload::Normal(payload)),

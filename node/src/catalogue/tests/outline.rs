@@ -9,7 +9,8 @@ use crate::catalogue_rebuild::testkit::{CLUSTER, DistantStore};
 use crate::offline::chunk_index::{ChunkIndex, load_outline};
 use crate::offline::outline::complete;
 use crate::raft::encoding::Payload;
-use crate::raft::types::{Entry, EntryPayload, LogId, seal_entry};
+use crate::raft::testkit::log_id;
+use crate::raft::types::{Entry, EntryPayload, seal_entry};
 use farshore_core::catalogue::*;
 use farshore_core::health::NodeHealth;
 use farshore_core::id::*;
@@ -89,7 +90,7 @@ impl Exported {
         let reply = tx.apply(index, &proposal).unwrap();
         tx.commit().unwrap();
         let payload = EntryPayload::Normal(Payload::seal(&proposal).unwrap());
-        (Entry { log_id: LogId::new(Default::default(), index), payload }, reply)
+        (Entry { log_id: log_id(index), payload }, reply)
     }
 
     fn header(&self, from: u64) -> PartHeader {

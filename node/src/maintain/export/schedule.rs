@@ -570,7 +570,8 @@ const POLL_PERIOD_MAX: Duration = Duration::from_secs(60);
 mod tests {
     use super::*;
     use crate::raft::encoding::Payload;
-    use crate::raft::types::LogId;
+    use crate::raft::testkit::log_id;
+
     use farshore_core::catalogue::{Actor, Proposal};
     use farshore_core::id::{NodeId, PackNo};
 
@@ -580,7 +581,7 @@ mod tests {
             let actor = Actor::Node(NodeId(1));
             let command = Command::Recheck { packs };
             let payload = Payload::seal(&Proposal { time_ms: 0, actor, command }).unwrap();
-            Entry { log_id: LogId::default(), payload: EntryPayload::Normal(payload) }
+            Entry { log_id: log_id(0), payload: EntryPayload::Normal(payload) }
         };
         assert!(is_change(&entry(vec![PackNo(1)])) && !is_change(&entry(vec![])));
     }
@@ -589,7 +590,7 @@ mod tests {
     fn deleting_an_interim_increment_is_no_reason_for_another() {
         let entry = |command| {
             let payload = Payload::seal(&Proposal { time_ms: 0, actor: Actor::Node(NodeId(1)), command });
-            Entry { log_id: LogId::default(), payload: EntryPayload::Normal(payload.unwrap()) }
+            Entry { log_id: log_id(0), payload: EntryPayload::Normal(payload.unwrap()) }
         };
         let swept = entry(Command::Swept { copies: vec![] });
         assert!(is_change(&swept) && !is_interim_change(&swept));

@@ -10,9 +10,11 @@ use crate::raft::force_new_cluster::{
 };
 use crate::raft::mark::MARK_FILE;
 use crate::raft::membership::MembershipError;
+use crate::raft::messages::seal_vote_request;
 use crate::raft::snapshot::{Frozen, StreamProgress, seal_note};
 use crate::raft::testkit::SlotDisk;
-use crate::raft::types::{LogId, Types, Vote};
+use crate::raft::testkit::log_id;
+use crate::raft::types::{Types, Vote};
 use crate::raft::{ConsensusError, RaftTuning};
 use farshore_core::catalogue::{Command, Reply, RepoRecord, SnapshotKind, SnapshotRecord};
 use farshore_core::host::{KvOp, Net};
@@ -24,6 +26,7 @@ use farshore_proto::wire::snapshot_part::Part;
 use farshore_proto::wire::{RaftMessage, SnapshotPart};
 use futures_util::future::join_all;
 use futures_util::{Stream, StreamExt};
+use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,7 +81,7 @@ async fn a_cluster_outlives_its_leader_and_a_lagging_replica_catches_up_by_snaps
         rest[0].raft.read_index().await.unwrap();
         rest[0].raft.catalogue().view().unwrap().nodes().unwrap()
     });
-    let purged = back.raft.replica().metrics().borrow().purged.map_or(0, |id| id.index);
+    let purged = back.raft.replica().metrics().borrow_watched().purged.map_or(0, |id| id.index);
     assert!(purged > 10, "it caught up by snapshot, so its log begins late: {purged}");
 
     // A new node becomes a learner as soon as the catalogue knows it.
@@ -97,18 +100,15 @@ async fn a_cluster_outlives_its_leader_and_a_lagging_replica_catches_up_by_snaps
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_candidate_that_reaches_no_quorum_raises_its_term_slowly() {
+async fn a_candidate_that_reaches_no_quorum_does_not_raise_its_term() {
     let machines = machines(3, memory());
-    let tuning = RaftTuning { heartbeat_ms: 20, election_min_ms: 90, election_max_ms: 100, ..tuning() };
-    let alone = machines[0].start(&machines, tuning).await;
+    let alone = machines[0].start(&machines, tuning()).await;
     let voters: Vec<_> = machines.iter().map(|machine| (machine.id, machine.addr.clone())).collect();
     alone.raft.bootstrap(&voters).await.unwrap();
-    let term = || alone.raft.status().leadership.term;
-    eventually("the backoff has begun", || term() >= 14).await;
-    let first = term();
-    let began = tokio::time::Instant::now();
-    eventually("elections go on", || term() >= first + 5).await;
-    assert!(began.elapsed() >= Duration::from_millis(4 * 300), "{:?}", began.elapsed());
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!(alone.raft.status().leadership.term, 1, "only the bootstrap asks for no pre-vote");
+    let _other = machines[1].start(&machines, tuning()).await;
+    eventually("it is elected once it has a quorum", || alone.raft.is_leader()).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -447,7 +447,7 @@ async fn a_rebuilt_catalogue_is_given_a_clean_log_wherever_the_attempt_before_wa
         let kv = Arc::new(MemoryKv::new());
         let disk = SlotDisk::default();
         let catalogue = Catalogue::open(kv.clone()).unwrap();
-        let applied = LogId { index: 7, ..LogId::default() };
+        let applied = log_id(7);
         let mut tx = catalogue.begin();
         tx.pass(7).unwrap();
         tx.note(NoteKey::Applied, seal_note(&Some(applied))).unwrap();
@@ -506,13 +506,13 @@ async fn forged_and_malformed_messages_change_nothing() {
     let code = |status: Status| status.code();
 
     // Forged and malformed messages are rejected.
-    let vote = leader.raft.replica().metrics().borrow().vote;
+    let vote = leader.raft.replica().metrics().borrow_watched().vote;
     let forged =
         AppendEntriesRequest::<Types> { vote, prev_log_id: None, entries: vec![], leader_commit: None };
     let body = seal_message(MESSAGE_VERSION, &forged);
     let forged_call = dial(&machines[1], &machines[0]).append(RaftMessage { body, era_plus_one: 0 }).await;
     assert_eq!(forged_call.map_err(code).unwrap_err(), Code::PermissionDenied);
-    let body = seal_message(MESSAGE_VERSION, &VoteRequest::new(Vote::new(99, machines[0].id.0), None));
+    let body = seal_vote_request(&VoteRequest::new(Vote::new(99, machines[0].id.0), None));
     let forged_call = dial(&machines[1], &machines[0]).vote(RaftMessage { body, era_plus_one: 0 }).await;
     assert_eq!(forged_call.map_err(code).unwrap_err(), Code::PermissionDenied);
     for body in [vec![], vec![9], vec![1, 255, 255, 255], vec![1; 4096]] {

@@ -12,17 +12,18 @@ use crate::raft::log::{LogStore, RaftStoreError};
 use crate::raft::machine::Machine;
 use crate::raft::mark::{MARK_FILE, MarkError};
 use crate::raft::peer_identity::{PeerIdentity, Purpose};
-use crate::raft::snapshot::CatalogueSnapshot;
+use crate::raft::snapshot::{CatalogueSnapshot, Snapshot};
 use crate::raft::testkit::SlotDisk;
-use crate::raft::types::{Entry, LogId, Snapshot, StorageError, Types, Vote};
+use crate::raft::types::LeaderId;
+use crate::raft::types::{Entry, LogId, Types, Vote};
 use farshore_core::catalogue::{Actor, Command, Proposal, Reply};
 use farshore_core::host::Disk;
 use farshore_core::host::kv::{Kv, KvFactory, KvOp, KvRole};
 use farshore_core::id::{ClusterId, NodeId};
 use farshore_core::topology::{NodeRecord, NodeState};
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
-use openraft::testing::{StoreBuilder, Suite};
-use openraft::{BasicNode, CommittedLeaderId, EntryPayload, Membership, RaftLogReader, RaftSnapshotBuilder};
+use openraft::testing::log::{StoreBuilder, Suite};
+use openraft::{BasicNode, EntryPayload, Membership, RaftLogReader, RaftSnapshotBuilder, StorageError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tempfile::TempDir;
@@ -34,7 +35,7 @@ async fn open(kv: Arc<dyn Kv>) -> (LogStore, Machine) {
 
 struct InMemory;
 impl StoreBuilder<Types, LogStore, Machine> for InMemory {
-    async fn build(&self) -> Result<((), LogStore, Machine), StorageError> {
+    async fn build(&self) -> Result<((), LogStore, Machine), StorageError<Types>> {
         let (log, machine) = open(Arc::new(MemoryKv::new())).await;
         Ok(((), log, machine))
     }
@@ -42,7 +43,7 @@ impl StoreBuilder<Types, LogStore, Machine> for InMemory {
 
 struct OnFjall;
 impl StoreBuilder<Types, LogStore, Machine, TempDir> for OnFjall {
-    async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError> {
+    async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError<Types>> {
         let dir = tempfile::tempdir().unwrap();
         let (log, machine) = open(RealKv::new(dir.path()).open(KvRole::Catalogue).await.unwrap()).await;
         Ok((dir, log, machine))
@@ -50,8 +51,7 @@ impl StoreBuilder<Types, LogStore, Machine, TempDir> for OnFjall {
 }
 
 /// Makes each case of openraft's suite a test of its own, since some of them sleep. Omits
-/// `get_initial_state_membership_from_log_and_sm`, which appends entries with a gap that our log
-/// rejects.
+/// those that append entries with a gap, which our log rejects.
 macro_rules! suite {
     ($($part:ident)*) => {
         suite!(in_memory InMemory (), $($part)*);
@@ -83,12 +83,13 @@ suite! {
     get_initial_state_with_state get_initial_state_last_log_gt_sm
     get_initial_state_last_log_lt_sm get_initial_state_log_ids get_initial_state_re_apply_committed save_vote
     get_log_entries limited_get_log_entries try_get_log_entry initial_logs get_log_state get_log_id last_id_in_log
-    last_applied_state purge_logs_upto_0 purge_logs_upto_5 purge_logs_upto_20 delete_logs_since_11
-    delete_logs_since_0 append_to_log snapshot_meta apply_single apply_multiple
+    last_applied_state purge_logs_upto_0 purge_logs_upto_5 purge_logs_upto_20 delete_logs_after_11
+    delete_logs_after_5 delete_logs_after_0 delete_logs_after_none leader_bounded_stream entries_stream
+    log_reader_reads_new_entries append_to_log snapshot_meta apply_single apply_multiple
 }
 
 fn id(term: u64, index: u64) -> LogId {
-    LogId::new(CommittedLeaderId::new(term, 1), index)
+    LogId::new(LeaderId { term, node_id: 1 }, index)
 }
 fn blank(term: u64, index: u64) -> Entry {
     Entry { log_id: id(term, index), payload: EntryPayload::Blank }
@@ -97,7 +98,7 @@ fn command(index: u64, payload: Payload) -> Entry {
     Entry { log_id: id(1, index), payload: EntryPayload::Normal(payload) }
 }
 fn members(index: u64) -> Entry {
-    let voters = Membership::new(vec![BTreeSet::from([1, 2, 3])], None);
+    let voters = Membership::new_with_defaults(vec![BTreeSet::from([1, 2, 3])], []);
     Entry { log_id: id(1, index), payload: EntryPayload::Membership(voters) }
 }
 fn payload(time_ms: u64, command: Command) -> Payload {
@@ -144,23 +145,11 @@ async fn a_log_opens_again_as_it_was() {
     let mut log = storage.log().await.unwrap();
     assert!(!log.is_pristine());
     assert_eq!(last(&mut log).await, Some(id(1, 9)));
-    assert_eq!(log.read_vote().await.unwrap(), Some(Vote::new(1, 1)));
-    assert_eq!(log.try_get_log_entries(..).await.unwrap(), (0..10).map(|i| blank(1, i)).collect::<Vec<_>>());
-}
-
-/// openraft would resume leadership and serve reads before it knows its commit index
-/// (docs/design/consensus.md).
-#[tokio::test]
-async fn a_former_leader_restarts_as_a_candidate() {
-    let storage = Storage::with_ten().await;
-    let elected = Vote::new_committed(2, 1);
-    storage.log().await.unwrap().save_vote(&elected).await.unwrap();
-    let read = async |own| {
-        storage.log().await.unwrap().restarting_as_candidate(NodeId(own)).read_vote().await.unwrap()
-    };
-    assert_eq!(read(1).await, Some(Vote::new(2, 1)));
-    assert_eq!(read(3).await, Some(elected), "a vote for another node stays committed");
-    assert_eq!(storage.log().await.unwrap().vote(), Some(elected), "the mark is unchanged");
+    assert_eq!(log.reader().read_vote().await.unwrap(), Some(Vote::new(1, 1)));
+    assert_eq!(
+        log.reader().try_get_log_entries(..).await.unwrap(),
+        (0..10).map(|i| blank(1, i)).collect::<Vec<_>>()
+    );
 }
 
 /// A mark file that is too short for both slots predates every acknowledgement.
@@ -249,10 +238,10 @@ async fn an_entry_replaced_by_another_leaders_is_noticed() {
 #[tokio::test]
 async fn a_hole_or_a_bad_record_is_an_error_at_start_and_when_read() {
     let storage = Storage::with_ten().await;
-    let mut log = storage.log().await.unwrap();
+    let log = storage.log().await.unwrap();
     storage.forget(4..5);
-    assert!(log.try_get_log_entries(3..6).await.is_err());
-    assert!(log.try_get_log_entries(5..6).await.is_ok());
+    assert!(log.reader().try_get_log_entries(3..6).await.is_err());
+    assert!(log.reader().try_get_log_entries(5..6).await.is_ok());
     assert!(matches!(storage.log().await, Err(RaftStoreError::Hole(4))));
 
     let storage = Storage::with_ten().await;
@@ -276,7 +265,7 @@ async fn an_append_that_would_leave_a_hole_is_refused() {
 async fn truncation_lowers_the_mark_first() {
     let storage = Storage::with_ten().await;
     let mut log = storage.log().await.unwrap();
-    log.truncate(id(1, 5)).await.unwrap();
+    log.truncate_after(Some(id(1, 4))).await.unwrap();
     let mut log = storage.log().await.unwrap();
     assert_eq!(last(&mut log).await, Some(id(1, 4)));
     log.blocking_append([blank(2, 5)]).await.unwrap();
@@ -287,7 +276,7 @@ async fn truncation_lowers_the_mark_first() {
     let storage = Storage::with_ten().await;
     let mut log = storage.log().await.unwrap();
     storage.disk.tear_after(0);
-    assert!(log.truncate(id(1, 5)).await.is_err());
+    assert!(log.truncate_after(Some(id(1, 4))).await.is_err());
     assert_eq!(last(&mut storage.log().await.unwrap()).await, Some(id(1, 9)));
 }
 
@@ -297,7 +286,7 @@ async fn purging_keeps_promise_and_bounds() {
     let mut log = storage.log().await.unwrap();
     log.purge(id(1, 3)).await.unwrap();
     let mut log = storage.log().await.unwrap();
-    assert_eq!(log.try_get_log_entries(..).await.unwrap().len(), 6);
+    assert_eq!(log.reader().try_get_log_entries(..).await.unwrap().len(), 6);
     log.purge(id(1, 20)).await.unwrap();
     let mut log = storage.log().await.unwrap();
     assert_eq!(last(&mut log).await, Some(id(1, 20)));
@@ -314,8 +303,8 @@ async fn a_purge_cut_short_is_finished_at_start() {
     storage.log().await.unwrap().purge(id(1, 5)).await.unwrap();
     let left = rows.into_iter().zip(0u64..).map(|(row, i)| KvOp::Put(16, i.to_be_bytes().to_vec(), row));
     storage.kv.write(left.collect()).unwrap();
-    let mut log = storage.log().await.unwrap();
-    assert_eq!(log.try_get_log_entries(..).await.unwrap().len(), 4);
+    let log = storage.log().await.unwrap();
+    assert_eq!(log.reader().try_get_log_entries(..).await.unwrap().len(), 4);
     assert_eq!(storage.kv.get(16, &0u64.to_be_bytes()).unwrap(), None);
 }
 
@@ -367,18 +356,18 @@ async fn replication_reads_are_bounded_but_never_empty() {
     let mut log = storage.log().await.unwrap();
     let big = || Payload(vec![0; 3 << 19].into());
     log.blocking_append((0..4).map(|i| command(i, big()))).await.unwrap();
-    assert_eq!(log.limited_get_log_entries(0, 4).await.unwrap().len(), 1);
+    assert_eq!(log.reader().limited_get_log_entries(0, 4).await.unwrap().len(), 1);
     log.blocking_append((4..8).map(|i| blank(1, i))).await.unwrap();
-    assert_eq!(log.limited_get_log_entries(4, 8).await.unwrap().len(), 4);
+    assert_eq!(log.reader().limited_get_log_entries(4, 8).await.unwrap().len(), 4);
 }
 
 /// Treating such an entry as refused would diverge from the replicas that apply it.
 #[tokio::test]
 async fn what_is_not_understood_stops_the_replica() {
     let mut machine = Machine::new(Catalogue::open(Arc::new(MemoryKv::new())).unwrap());
-    machine.apply([members(0), command(1, form(5))]).await.unwrap();
+    machine.apply_all(&[members(0), command(1, form(5))]).unwrap();
     for later in [vec![1, 200, 200], vec![3]] {
-        assert!(machine.apply([blank(1, 2), command(3, Payload(later.into()))]).await.is_err());
+        assert!(machine.apply_all(&[blank(1, 2), command(3, Payload(later.into()))]).is_err());
         let applied = machine.applied_state().await.unwrap().0;
         assert_eq!(applied, Some(id(1, 1)), "nothing of a failed batch is kept");
     }
@@ -394,7 +383,7 @@ async fn the_peer_identity_learns_of_node_changes_as_they_are_applied() {
     let identity = of(1, 11);
     let other = of(2, 21);
     let machine = Machine::new(Catalogue::open(Arc::new(MemoryKv::new())).unwrap());
-    let mut machine = machine.with_peer_identity(identity.clone());
+    let machine = machine.with_peer_identity(identity.clone());
     let node = NodeRecord {
         id: NodeId(2),
         name: "two".parse().unwrap(),
@@ -405,14 +394,14 @@ async fn the_peer_identity_learns_of_node_changes_as_they_are_applied() {
         state: NodeState::Up,
     };
     let admit = payload(6, Command::AdmitNode { node, incarnation: 21, level: 1 });
-    let replies = machine.apply([members(0), command(1, form(5)), command(2, admit)]).await.unwrap();
+    let replies = machine.apply_all(&[members(0), command(1, form(5)), command(2, admit)]).unwrap();
     assert_eq!(replies[2], Reply::Done);
     assert_eq!(identity.known(NodeId(2)), Some(21));
     let asks = other.stamp(NodeId(1), ());
     identity.check(NodeId(2), asks.metadata(), Purpose::Ask).await.unwrap();
     let retire = Command::SetNodeState { node: NodeId(2), from: NodeState::Up, to: NodeState::Draining };
     let gone = Command::SetNodeState { node: NodeId(2), from: NodeState::Draining, to: NodeState::Retired };
-    machine.apply([command(3, payload(7, retire)), command(4, payload(8, gone))]).await.unwrap();
+    machine.apply_all(&[command(3, payload(7, retire)), command(4, payload(8, gone))]).unwrap();
     assert!(identity.check(NodeId(2), asks.metadata(), Purpose::Ask).await.is_err());
 }
 
@@ -427,8 +416,8 @@ async fn applied_state_survives_a_restart_on_fjall() {
         log.save_vote(&Vote::new_committed(3, 2)).await.unwrap();
         log.blocking_append([members(0), command(1, form(7))]).await.unwrap();
         let catalogue = Catalogue::open(store).unwrap();
-        let mut machine = Machine::new(catalogue.clone());
-        machine.apply([members(0), command(1, form(7))]).await.unwrap();
+        let machine = Machine::new(catalogue.clone());
+        machine.apply_all(&[members(0), command(1, form(7))]).unwrap();
         log.save_vote(&Vote::new_committed(4, 2)).await.unwrap();
         // The background sweep holds the store open until it finds nothing to do.
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
@@ -437,7 +426,7 @@ async fn applied_state_survives_a_restart_on_fjall() {
     let store = kv.open(KvRole::Catalogue).await.unwrap();
     let mut log = LogStore::open(store.clone(), Arc::new(disk)).await.unwrap();
     assert_eq!(last(&mut log).await, Some(id(1, 1)));
-    assert_eq!(log.read_vote().await.unwrap(), Some(Vote::new_committed(4, 2)));
+    assert_eq!(log.reader().read_vote().await.unwrap(), Some(Vote::new_committed(4, 2)));
     let catalogue = Catalogue::open(store).unwrap();
     assert_eq!(catalogue.view().unwrap().state_hash(), hash);
     let (applied, membership) = Machine::new(catalogue).applied_state().await.unwrap();
@@ -447,13 +436,13 @@ async fn applied_state_survives_a_restart_on_fjall() {
 #[tokio::test]
 async fn a_snapshot_with_wrong_metadata_is_not_installed() {
     let mut from = Machine::new(Catalogue::open(Arc::new(MemoryKv::new())).unwrap());
-    from.apply([members(0), command(1, form(5))]).await.unwrap();
+    from.apply_all(&[members(0), command(1, form(5))]).unwrap();
     let Snapshot { mut meta, snapshot } = from.get_snapshot_builder().await.build_snapshot().await.unwrap();
     meta.last_log_id = Some(id(1, 9));
     let catalogue = Catalogue::open(Arc::new(MemoryKv::new())).unwrap();
     let mut to = Machine::new(catalogue.clone());
     assert!(to.install_snapshot(&meta, snapshot).await.is_err());
-    assert!(to.install_snapshot(&meta, Box::new(CatalogueSnapshot::Empty)).await.is_err());
+    assert!(to.install_snapshot(&meta, CatalogueSnapshot::Empty).await.is_err());
     assert_eq!(catalogue.applied(), 0);
     let current = from.get_current_snapshot().await.unwrap().unwrap();
     to.install_snapshot(&current.meta, current.snapshot).await.unwrap();
@@ -463,7 +452,7 @@ async fn a_snapshot_with_wrong_metadata_is_not_installed() {
 #[test]
 fn stored_bytes_never_change() {
     let bytes = |entry: &Entry| postcard::to_vec(entry).unwrap();
-    let long = LogId::new(CommittedLeaderId::new(300, 0x0102), 1 << 40);
+    let long = LogId::new(LeaderId { term: 300, node_id: 0x0102 }, 1 << 40);
     assert_eq!(bytes(&blank(1, 4)), [1, 1, 4, 0]);
     assert_eq!(
         bytes(&Entry { log_id: long, payload: EntryPayload::Blank }),
@@ -471,7 +460,7 @@ fn stored_bytes_never_change() {
     );
     assert_eq!(bytes(&command(4, Payload(vec![7, 8].into()))), [1, 1, 4, 1, 2, 7, 8]);
     let learner = BTreeMap::from([(1, BasicNode::new("a:1")), (2, BasicNode::new("b"))]);
-    let membership = Membership::new(vec![BTreeSet::from([1])], learner);
+    let membership = Membership::new(vec![BTreeSet::from([1])], learner).unwrap();
     assert_eq!(
         bytes(&Entry { log_id: id(1, 0), payload: EntryPayload::Membership(membership) }),
         [1, 1, 0, 2, 1, 1, 1, 2, 1, 3, b'a', b':', b'1', 2, 1, b'b']
@@ -485,7 +474,7 @@ fn stored_bytes_never_change() {
 #[tokio::test(start_paused = true)]
 async fn a_log_is_not_purged_before_the_snapshot_that_replaces_it_is_installed() {
     let mut from = Machine::new(Catalogue::open(Arc::new(MemoryKv::new())).unwrap());
-    from.apply([members(0), command(1, form(5)), blank(1, 2)]).await.unwrap();
+    from.apply_all(&[members(0), command(1, form(5)), blank(1, 2)]).unwrap();
     from.get_snapshot_builder().await.build_snapshot().await.unwrap();
     let snapshot = from.get_current_snapshot().await.unwrap().unwrap();
 
@@ -516,9 +505,13 @@ async fn large_entries_are_read_a_few_at_a_time() {
     let large = |index| command(index, Payload(vec![7; BYTES].into()));
     log.blocking_append((0..12).map(large)).await.unwrap();
     scanned.take();
-    let mut log = LogStore::open(kv, Arc::new(disk)).await.unwrap();
-    assert_eq!(log.limited_get_log_entries(0, 12).await.unwrap().len(), 2, "1 MiB is reached by the second");
-    assert_eq!(log.try_get_log_entries(..).await.unwrap().len(), 12);
+    let log = LogStore::open(kv, Arc::new(disk)).await.unwrap();
+    assert_eq!(
+        log.reader().limited_get_log_entries(0, 12).await.unwrap().len(),
+        2,
+        "1 MiB is reached by the second"
+    );
+    assert_eq!(log.reader().try_get_log_entries(..).await.unwrap().len(), 12);
     let (rows, largest) = scanned.take();
     assert!((2 * BYTES..3 * BYTES).contains(&largest), "{largest} bytes read at a time");
     assert!(rows < 40, "{rows} rows read: some came twice");
@@ -528,7 +521,7 @@ async fn large_entries_are_read_a_few_at_a_time() {
 async fn a_built_snapshot_pins_no_view() {
     let (kv, scanned) = Watched::new();
     let mut machine = Machine::new(Catalogue::open(kv).unwrap());
-    machine.apply([members(0), command(1, form(5))]).await.unwrap();
+    machine.apply_all(&[members(0), command(1, form(5))]).unwrap();
     assert!(machine.get_current_snapshot().await.unwrap().is_none(), "none was made");
     // Every frozen view shares the counters.
     let held = Arc::strong_count(&scanned);
@@ -536,7 +529,7 @@ async fn a_built_snapshot_pins_no_view() {
     assert_eq!(made.meta.last_log_id, Some(id(1, 1)));
     drop(made);
     assert_eq!(Arc::strong_count(&scanned), held, "a view was kept");
-    machine.apply([blank(1, 2)]).await.unwrap();
+    machine.apply_all(&[blank(1, 2)]).unwrap();
     let current = machine.get_current_snapshot().await.unwrap().unwrap();
     assert_eq!(current.meta.last_log_id, Some(id(1, 2)), "the state as it is now");
 }

@@ -75,7 +75,7 @@ enum Command {
     ///
     /// Enables each defect in turn and runs seeds until an invariant is violated. Fails if a defect
     /// escapes, or if the unmodified product fails on the same seeds.
-    #[command(after_help = "Example:\n  farshore-sim mutants --only lead-on")]
+    #[command(after_help = "Example:\n  farshore-sim mutants --only stale-read")]
     Mutants(mutants::MutantsArgs),
     /// Inject a crash at every call of a flow, in a small cluster
     ///
