@@ -1,10 +1,11 @@
 //! Overrides libc's randomness for libraries that bypass the host interfaces: the standard library's hash
-//! maps, ring and rustls. It is linked only into this binary, and into the tests of the library.
+//! maps, Tokio and AWS-LC. It is linked only into this binary, and into the tests of the library.
 //!
 //! A node's id follows from its key, and placement from the ids. In a test, each thread therefore begins with
 //! the seed of the property tests. Elsewhere it gets the kernel's randomness until it calls [`replace`].
 #![allow(unsafe_code, reason = "interposing libc needs exported C functions and raw system calls")]
 
+use aws_lc_sys as _;
 use std::cell::Cell;
 
 /// The randomness of one thread.
@@ -93,7 +94,7 @@ pub unsafe extern "C" fn getentropy(buffer: *mut u8, len: usize) -> i32 {
     if len > 256 || unsafe { getrandom(buffer, len, 0) } < 0 { -1 } else { 0 }
 }
 
-/// ring and others call `syscall(SYS_getrandom, ...)`.
+/// Some libraries call `syscall(SYS_getrandom, ...)`.
 ///
 /// # Safety
 /// As libc's `syscall`.
@@ -115,3 +116,49 @@ pub unsafe extern "C" fn syscall(
     // SAFETY: passed through unchanged.
     unsafe { raw(number, a, b, c, d, e, f) }
 }
+
+/// AWS-LC's `entropy_source_methods`.
+#[repr(C)]
+struct EntropySource {
+    initialize: extern "C" fn(*mut u8) -> i32,
+    zeroize_thread: extern "C" fn(*mut u8),
+    free_thread: extern "C" fn(*mut u8),
+    get_seed: unsafe extern "C" fn(*const u8, *mut u8) -> i32,
+    get_extra_entropy: Option<extern "C" fn()>,
+    get_prediction_resistance: Option<extern "C" fn()>,
+    id: i32,
+}
+
+/// AWS-LC's `CTR_DRBG_ENTROPY_LEN`.
+const SEED_BYTES: usize = 48;
+
+/// Makes AWS-LC seed each thread from [`getrandom`] alone. It would mix in the processor's random numbers.
+extern "C" fn replace_entropy_source() {
+    unsafe extern "C" {
+        #[link_name = "aws_lc_0_48_0_override_entropy_source_method_FOR_TESTING"]
+        fn replace(source: *const EntropySource);
+    }
+    extern "C" fn succeed(_: *mut u8) -> i32 {
+        1
+    }
+    extern "C" fn nothing(_: *mut u8) {}
+    unsafe extern "C" fn get_seed(_: *const u8, seed: *mut u8) -> i32 {
+        // SAFETY: AWS-LC gives a buffer of this length.
+        (unsafe { getentropy(seed, SEED_BYTES) } == 0).into()
+    }
+    static SOURCE: EntropySource = EntropySource {
+        initialize: succeed,
+        zeroize_thread: nothing,
+        free_thread: nothing,
+        get_seed,
+        get_extra_entropy: None,
+        get_prediction_resistance: None,
+        id: 0,
+    };
+    // SAFETY: the layout is that of the version in the function's name.
+    unsafe { replace(&SOURCE) }
+}
+
+#[used]
+#[unsafe(link_section = ".init_array")]
+static BEFORE_MAIN: extern "C" fn() = replace_entropy_source;
