@@ -64,19 +64,18 @@ async fn a_garbled_shard_does_not_count_as_repaired_and_is_not_sent_every_night(
     home.pass_days(1);
     home.status().await;
     assert!(is_reported(&home).await);
-    let traffic_of_three_days = async || {
+    // Only the store's probe sends as much as a shard, and its pauses grow.
+    let mut days_with_upload = 0;
+    let mut bytes_down = 0;
+    for _ in 0..9 {
         line.take_traffic();
-        for _ in 0..3 {
-            home.pass_days(1);
-            assert_eq!(home.status().await.under_target, 1);
-        }
-        line.take_traffic()
-    };
-    // A shard has 300 kB. The store is probed with as much on days 1, 3 and 9.
-    let traffic = traffic_of_three_days().await;
-    assert!(traffic.bytes_up < 900_000, "{traffic:?}");
-    let traffic = traffic_of_three_days().await;
-    assert!(traffic.bytes_up < 300_000 && traffic.bytes_down < 1_500_000, "{traffic:?}");
+        home.pass_days(1);
+        assert_eq!(home.status().await.under_target, 1);
+        let traffic = line.take_traffic();
+        days_with_upload += u32::from(traffic.bytes_up as usize >= good[0].1.len());
+        bytes_down += traffic.bytes_down;
+    }
+    assert!(days_with_upload <= 2 && bytes_down < 9 * 500_000, "{days_with_upload} {bytes_down}");
 
     home.set_refusal(0, None);
     home.pass_days(7);
