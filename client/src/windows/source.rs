@@ -28,7 +28,7 @@ use windows_sys::Win32::Storage::FileSystem::FILE_ATTRIBUTE_RECALL_ON_OPEN;
 
 /// The local file system.
 #[derive(Clone)]
-pub(crate) struct RealSource {
+pub struct RealSource {
     compute: Arc<dyn Compute>,
     requested: Arc<PathMap>,
     saves_atime: bool,
@@ -42,19 +42,19 @@ impl RealSource {
 
     /// Also records access times.
     #[must_use]
-    pub(crate) fn with_atime(self) -> Self {
+    pub fn with_atime(self) -> Self {
         RealSource { saves_atime: true, ..self }
     }
 
     /// Follows links in the ancestors of these paths, and nowhere else.
     #[must_use]
-    pub(crate) fn leading_to(self, paths: &[Vec<u8>]) -> Self {
+    pub fn leading_to(self, paths: &[Vec<u8>]) -> Self {
         RealSource { requested: Arc::new(PathMap::of(paths)), ..self }
     }
 
     /// The same, since an image is an ordinary file here.
     #[must_use]
-    pub(crate) fn for_backup(self, paths: &[Vec<u8>], _are_images: bool) -> Self {
+    pub fn for_backup(self, paths: &[Vec<u8>], _are_images: bool) -> Self {
         self.leading_to(paths)
     }
 
@@ -256,6 +256,6 @@ impl SourceFile for OpenFile {
 }
 
 /// The absolute path in a snapshot of a local path, such as `/C/Users` for `C:\Users`.
-pub(crate) fn absolute(path: &OsStr) -> io::Result<Vec<u8>> {
+pub fn absolute(path: &OsStr) -> io::Result<Vec<u8>> {
     os::absolute(path.as_ref())
 }

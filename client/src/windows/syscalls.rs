@@ -115,7 +115,7 @@ fn value<const N: usize>(meta: &Meta, name: &[u8]) -> Option<[u8; N]> {
 }
 
 /// Lists a directory in sorted order, following links.
-pub(crate) fn list_names(dir: &Path) -> io::Result<Vec<Vec<u8>>> {
+pub fn list_names(dir: &Path) -> io::Result<Vec<Vec<u8>>> {
     let names = dir.read_dir()?.map(|entry| Ok(entry?.file_name().into_encoded_bytes()));
     let mut names: Vec<_> = names.collect::<io::Result<_>>()?;
     names.sort_unstable();
@@ -123,7 +123,7 @@ pub(crate) fn list_names(dir: &Path) -> io::Result<Vec<Vec<u8>>> {
 }
 
 /// Other paths lose the dots and spaces at the end of a name.
-pub(crate) fn exact_dir(dir: std::path::PathBuf) -> std::path::PathBuf {
+pub fn exact_dir(dir: std::path::PathBuf) -> std::path::PathBuf {
     win32::verbatim(&dir).unwrap_or(dir)
 }
 

@@ -19,7 +19,7 @@ pub(crate) struct System {
 }
 
 impl System {
-    pub(crate) async fn prepare(
+    pub async fn prepare(
         _: &Host,
         _: Arc<RealSource>,
         sources: Sources,
@@ -27,25 +27,25 @@ impl System {
     ) -> Result<Self> {
         describe_mounts(sources).map(|_| System::default())
     }
-    pub(crate) fn live(&self) -> Vec<Vec<u8>> {
+    pub fn live(&self) -> Vec<Vec<u8>> {
         Vec::new()
     }
-    pub(crate) fn describe_live(&self) -> Option<String> {
+    pub fn describe_live(&self) -> Option<String> {
         None
     }
-    pub(crate) async fn verify(&self, _: &Host) -> Result<()> {
+    pub async fn verify(&self, _: &Host) -> Result<()> {
         Ok(())
     }
-    pub(crate) async fn release(self, _: &Host) {}
+    pub async fn release(self, _: &Host) {}
 }
 
 /// Never.
-pub(crate) fn can_snapshot(_: &[u8]) -> bool {
+pub fn can_snapshot(_: &[u8]) -> bool {
     false
 }
 
 /// There are none. Fails if the backup asks for file system snapshots.
-pub(crate) fn describe_mounts(sources: Sources) -> Result<Vec<String>> {
+pub fn describe_mounts(sources: Sources) -> Result<Vec<String>> {
     match sources.uses_snapshots {
         true => Err(Error::Invalid("--fs-snapshot is not available on Windows".into())),
         false => Ok(Vec::new()),
@@ -53,6 +53,6 @@ pub(crate) fn describe_mounts(sources: Sources) -> Result<Vec<String>> {
 }
 
 /// There are none.
-pub(crate) fn unread_mounts(_: Sources) -> Vec<PathBuf> {
+pub fn unread_mounts(_: Sources) -> Vec<PathBuf> {
     Vec::new()
 }

@@ -5,7 +5,7 @@ use crate::exit::Exit;
 use farshore_client::nbd::NbdUrl;
 use farshore_client::vm::DiskSource;
 
-pub(crate) fn parse(args: &BackupArgs) -> Result<Option<DiskSource>, Exit> {
+pub fn parse(args: &BackupArgs) -> Result<Option<DiskSource>, Exit> {
     let has_url = !args.input.stdin_from_command && args.paths.iter().any(NbdUrl::is_url);
     match has_url || args.disks.qmp.is_some() || args.disks.bitmap.is_some() {
         true => Err(Exit::failure("backups of virtual machines are not available on Windows")),
@@ -13,4 +13,4 @@ pub(crate) fn parse(args: &BackupArgs) -> Result<Option<DiskSource>, Exit> {
     }
 }
 
-pub(crate) async fn clean_up(_: &DiskSource, _: &Global) {}
+pub async fn clean_up(_: &DiskSource, _: &Global) {}

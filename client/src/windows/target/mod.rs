@@ -24,7 +24,7 @@ use windows_sys::Win32::Storage::FileSystem::FILE_WRITE_ATTRIBUTES;
 
 /// A directory to restore into. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct RealTarget {
+pub struct RealTarget {
     places: Arc<Mutex<Places>>,
     compute: Arc<dyn Compute>,
     how: WriteMode,
@@ -39,7 +39,7 @@ impl RealTarget {
     }
 
     /// Like [`Self::open`], with further options.
-    pub(crate) async fn open_with(
+    pub async fn open_with(
         host: &Host,
         path: &Path,
         how: WriteMode,

@@ -100,20 +100,20 @@ pub trait OpenOptionsExt {
 
 impl OpenOptionsExt for OpenOptions {}
 
-pub(crate) fn set_mode(_: &File, _: u32) -> io::Result<()> {
+pub fn set_mode(_: &File, _: u32) -> io::Result<()> {
     Ok(())
 }
 
-pub(crate) fn copy_access(_: &Metadata, _: &File) -> io::Result<()> {
+pub fn copy_access(_: &Metadata, _: &File) -> io::Result<()> {
     Ok(())
 }
 
-pub(crate) fn check_readable(path: &Path) -> io::Result<()> {
+pub fn check_readable(path: &Path) -> io::Result<()> {
     open_attributes(path, FILE_READ_DATA, true).map(drop)
 }
 
 /// `/` holds only the drives.
-pub(crate) fn check_writable(dir: &Path) -> io::Result<()> {
+pub fn check_writable(dir: &Path) -> io::Result<()> {
     if dir.as_os_str() == "/" {
         return Err(ErrorKind::PermissionDenied.into());
     }
@@ -126,22 +126,22 @@ pub fn unfollowed() -> OpenOptions {
     options
 }
 
-pub(crate) fn open_to_touch(path: &Path) -> io::Result<File> {
+pub fn open_to_touch(path: &Path) -> io::Result<File> {
     let open = |access| unfollowed().access_mode(access).open(path);
     open(GENERIC_READ | FILE_WRITE_ATTRIBUTES).or_else(|_| open(GENERIC_READ))
 }
 
-pub(crate) fn open_dir(dir: &Path) -> io::Result<File> {
+pub fn open_dir(dir: &Path) -> io::Result<File> {
     open_attributes(dir, FILE_WRITE_ATTRIBUTES, true)
 }
 
 /// A directory itself cannot be locked.
-pub(crate) fn open_dir_lock(dir: &Path) -> io::Result<File> {
+pub fn open_dir_lock(dir: &Path) -> io::Result<File> {
     File::options().write(true).create(true).truncate(false).open(dir.join(".lock"))
 }
 
 /// Locks are mandatory, so this one covers a byte far beyond the end.
-pub(crate) fn lock_advisory(file: &File) -> io::Result<()> {
+pub fn lock_advisory(file: &File) -> io::Result<()> {
     let mut at = OVERLAPPED::default();
     at.Anonymous.Anonymous.OffsetHigh = 1 << 30;
     // SAFETY: the handle is synchronous, so the call is done with the structure when it returns.
@@ -169,7 +169,7 @@ pub fn replace(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// There is no such call. [`replace`] waits for the disk itself.
-pub(crate) fn sync_dir(_: &Path) -> io::Result<()> {
+pub fn sync_dir(_: &Path) -> io::Result<()> {
     Ok(())
 }
 
@@ -177,12 +177,12 @@ fn is_one_of<const N: usize>(error: &io::Error, codes: [WIN32_ERROR; N]) -> bool
     error.raw_os_error().is_some_and(|code| codes.contains(&(code as u32)))
 }
 
-pub(crate) fn cannot_sync(error: &io::Error) -> bool {
+pub fn cannot_sync(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::InvalidInput)
         || is_one_of(error, [ERROR_INVALID_HANDLE, ERROR_INVALID_FUNCTION])
 }
 
-pub(crate) fn is_media_error(error: &io::Error) -> bool {
+pub fn is_media_error(error: &io::Error) -> bool {
     is_one_of(error, [ERROR_CRC, ERROR_IO_DEVICE, ERROR_FILE_CORRUPT])
 }
 
@@ -194,7 +194,7 @@ pub(crate) fn read_more_at(file: &File, buffer: &mut Vec<u8>, offset: u64) -> io
     read
 }
 
-pub(crate) fn disk_space(dir: &Path) -> io::Result<DiskSpace> {
+pub fn disk_space(dir: &Path) -> io::Result<DiskSpace> {
     // A share needs the final backslash.
     let path = wide(verbatim(dir)?.join(""));
     let mut space = DiskSpace { total: 0, free: 0 };
@@ -207,30 +207,30 @@ pub fn file_id(path: &Path) -> io::Result<(u64, u64)> {
     identity(&open_attributes(path, 0, true)?).map(|[volume, index, _]| (volume, index))
 }
 
-pub(crate) fn disk_order(_: &DirEntry) -> u64 {
+pub fn disk_order(_: &DirEntry) -> u64 {
     0
 }
 
-pub(crate) fn is_block_device(_: FileType) -> bool {
+pub fn is_block_device(_: FileType) -> bool {
     false
 }
 
-pub(crate) fn duplicate(stream: impl AsHandle) -> io::Result<File> {
+pub fn duplicate(stream: impl AsHandle) -> io::Result<File> {
     Ok(stream.as_handle().try_clone_to_owned()?.into())
 }
 
 /// The programs of MSYS and Git cannot write to a handle that may only append.
-pub(crate) fn open_for_output(path: &Path) -> io::Result<File> {
+pub fn open_for_output(path: &Path) -> io::Result<File> {
     File::options().write(true).open(path)
 }
 
 /// A restore sets the time of creation, so this is that of the last change to the attributes.
-pub(crate) fn arrival_time(path: &Path) -> io::Result<SystemTime> {
+pub fn arrival_time(path: &Path) -> io::Result<SystemTime> {
     let secs = basic_info(&open_attributes(path, 0, true)?)?.ChangeTime / TICKS_PER_SECOND - EPOCH_SECS;
     Ok(SystemTime::UNIX_EPOCH + Duration::from_secs(secs.max(0) as u64))
 }
 
 /// Any program may set that time here, and an index of NTFS has a sequence number instead.
-pub(crate) fn birth_time(_: &Path) -> Option<SystemTime> {
+pub fn birth_time(_: &Path) -> Option<SystemTime> {
     None
 }

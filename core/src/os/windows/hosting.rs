@@ -15,31 +15,31 @@ pub fn symlink(_: impl AsRef<Path>, _: impl AsRef<Path>) -> io::Result<()> {
     Err(unsupported())
 }
 
-pub(crate) fn listen_in(_: &Path, _: &str) -> io::Result<LocalListener> {
+pub fn listen_in(_: &Path, _: &str) -> io::Result<LocalListener> {
     Err(unsupported())
 }
 
-pub(crate) async fn connect_in(_: &Path, _: &str) -> io::Result<LocalStream> {
+pub async fn connect_in(_: &Path, _: &str) -> io::Result<LocalStream> {
     Err(unsupported())
 }
 
-pub(crate) async fn connect_local(_: &Path) -> io::Result<LocalStream> {
+pub async fn connect_local(_: &Path) -> io::Result<LocalStream> {
     Err(unsupported())
 }
 
-pub(crate) fn set_send_buffer(_: &LocalStream, _: usize) -> io::Result<()> {
+pub fn set_send_buffer(_: &LocalStream, _: usize) -> io::Result<()> {
     Err(unsupported())
 }
 
-pub(crate) fn send_now(_: &LocalStream, _: &[u8]) -> io::Result<()> {
+pub fn send_now(_: &LocalStream, _: &[u8]) -> io::Result<()> {
     Err(unsupported())
 }
 
-pub(crate) fn send_file(_: &LocalStream, _: Option<&File>) -> io::Result<()> {
+pub fn send_file(_: &LocalStream, _: Option<&File>) -> io::Result<()> {
     Err(unsupported())
 }
 
-pub(crate) async fn receive_file(_: &LocalStream) -> io::Result<Option<File>> {
+pub async fn receive_file(_: &LocalStream) -> io::Result<Option<File>> {
     Err(unsupported())
 }
 
@@ -47,34 +47,34 @@ pub(crate) fn accept_both_families(_: &tokio::net::TcpSocket) -> io::Result<()> 
     Err(unsupported())
 }
 
-pub(crate) fn reserve_name(_: &str) -> io::Result<()> {
+pub fn reserve_name(_: &str) -> io::Result<()> {
     Err(unsupported())
 }
 
-pub(crate) fn pass_to_children(_: &File) -> io::Result<()> {
+pub fn pass_to_children(_: &File) -> io::Result<()> {
     Err(unsupported())
 }
 
-pub(crate) fn end_with_parent() -> io::Result<u32> {
+pub fn end_with_parent() -> io::Result<u32> {
     Err(unsupported())
 }
 
-pub(crate) fn sync_device(_: &File) -> io::Result<()> {
+pub fn sync_device(_: &File) -> io::Result<()> {
     Err(unsupported())
 }
 
-pub(crate) fn drop_cache(_: &File) -> io::Result<()> {
+pub fn drop_cache(_: &File) -> io::Result<()> {
     Err(unsupported())
 }
 
-pub(crate) fn open_device(_: &Path) -> io::Result<(File, u64)> {
+pub fn open_device(_: &Path) -> io::Result<(File, u64)> {
     Err(unsupported())
 }
 
-pub(crate) fn exec(_: &mut std::process::Command) -> io::Error {
+pub fn exec(_: &mut std::process::Command) -> io::Error {
     unsupported()
 }
 
-pub(crate) fn open_for_sync(_: &Path) -> Option<File> {
+pub fn open_for_sync(_: &Path) -> Option<File> {
     None
 }

@@ -9,14 +9,14 @@ use windows_sys::Win32::System::Registry::{HKEY_LOCAL_MACHINE, RRF_RT_REG_SZ, Re
 use windows_sys::Win32::System::SystemInformation::{ComputerNamePhysicalDnsHostname, GetComputerNameExW};
 
 /// This part of the profile does not roam. The keys and the jobs belong to one machine.
-pub(crate) const CONFIG_HOME: &str = r"AppData\Local";
-pub(crate) const DATA_HOME: &str = CONFIG_HOME;
-pub(crate) const STATE_HOME: &str = CONFIG_HOME;
-pub(crate) const CACHE_HOME: &str = r"AppData\Local\cache";
+pub const CONFIG_HOME: &str = r"AppData\Local";
+pub const DATA_HOME: &str = CONFIG_HOME;
+pub const STATE_HOME: &str = CONFIG_HOME;
+pub const CACHE_HOME: &str = r"AppData\Local\cache";
 
 const TEXT_UNITS_MAX: usize = 256;
 
-pub(crate) fn large_temp_dir() -> OsString {
+pub fn large_temp_dir() -> OsString {
     env::temp_dir().into()
 }
 
@@ -40,33 +40,33 @@ pub fn user_name() -> String {
     env::var("USERNAME").unwrap_or_default()
 }
 
-pub(crate) fn user_id() -> u32 {
+pub fn user_id() -> u32 {
     0
 }
 
-pub(crate) fn group_id() -> u32 {
+pub fn group_id() -> u32 {
     0
 }
 
-pub(crate) fn is_root() -> bool {
+pub fn is_root() -> bool {
     false
 }
 
-pub(crate) fn machine_id() -> String {
+pub fn machine_id() -> String {
     read_registry(r"SOFTWARE\Microsoft\Cryptography", "MachineGuid")
 }
 
 /// A new host name needs a restart here, so this could never show a rename.
-pub(crate) fn boot_id() -> String {
+pub fn boot_id() -> String {
     String::new()
 }
 
 /// A volume that is mounted in a folder is a junction, and so is never entered.
-pub(crate) fn mount_table() -> io::Result<Vec<u8>> {
+pub fn mount_table() -> io::Result<Vec<u8>> {
     Ok(Vec::new())
 }
 
-pub(crate) fn is_on_battery() -> bool {
+pub fn is_on_battery() -> bool {
     let mut status = SYSTEM_POWER_STATUS::default();
     // SAFETY: the call only fills in the structure.
     unsafe { GetSystemPowerStatus(&mut status) != 0 && status.ACLineStatus == 0 }

@@ -8,13 +8,13 @@ use std::io;
 use std::os::windows::ffi::OsStringExt;
 use std::path::{Component, Path, PathBuf, Prefix};
 
-pub(crate) const IGNORES_CASE: bool = true;
-pub(crate) const HAS_DOLLAR_VARIABLES: bool = false;
-pub(crate) const ALLOWS_QUOTES: bool = false;
-pub(crate) const ESCAPE_ADVICE: &str = "write [[] for a bracket";
+pub const IGNORES_CASE: bool = true;
+pub const HAS_DOLLAR_VARIABLES: bool = false;
+pub const ALLOWS_QUOTES: bool = false;
+pub const ESCAPE_ADVICE: &str = "write [[] for a bracket";
 
 /// Removes the quotes of Explorer's "Copy as path", and replaces each `%NAME%` that is set.
-pub(crate) fn expand_line(line: &[u8]) -> Cow<'_, [u8]> {
+pub fn expand_line(line: &[u8]) -> Cow<'_, [u8]> {
     let bare = line.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(line);
     let mut parts = bare.split(|byte| *byte == b'%').peekable();
     let mut expanded = parts.next().unwrap_or_default().to_vec();

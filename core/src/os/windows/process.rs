@@ -15,10 +15,10 @@ use windows_sys::Win32::System::Console::{ENABLE_ECHO_INPUT, GetConsoleMode, Set
 use windows_sys::Win32::System::JobObjects::*;
 use windows_sys::Win32::System::Threading::{CREATE_NEW_PROCESS_GROUP, CREATE_NO_WINDOW};
 
-pub(crate) const PATH_SEPARATOR: &str = ";";
-pub(crate) const VARIABLE_SIGN: char = '%';
+pub const PATH_SEPARATOR: &str = ";";
+pub const VARIABLE_SIGN: char = '%';
 /// Without `SystemRoot`, for example, no socket can be opened.
-pub(crate) const SYSTEM_VARIABLES: [&str; 16] = [
+pub const SYSTEM_VARIABLES: [&str; 16] = [
     "APPDATA",
     "COMPUTERNAME",
     "ComSpec",
@@ -45,12 +45,12 @@ type PollEvent = dyn FnMut(&mut Context<'_>) -> Poll<Option<()>> + Send + Sync;
 pub struct Signal(Box<PollEvent>);
 
 impl Signal {
-    pub(crate) async fn recv(&mut self) -> Option<()> {
+    pub async fn recv(&mut self) -> Option<()> {
         std::future::poll_fn(&mut self.0).await
     }
 }
 
-pub(crate) fn listen(kind: SignalKind) -> io::Result<Signal> {
+pub fn listen(kind: SignalKind) -> io::Result<Signal> {
     match kind {
         SignalKind::Interrupt => ctrl_c().map(|mut event| Signal(Box::new(move |cx| event.poll_recv(cx)))),
         SignalKind::Terminate => {
@@ -61,7 +61,7 @@ pub(crate) fn listen(kind: SignalKind) -> io::Result<Signal> {
     }
 }
 
-pub(crate) fn is_hangup_ignored() -> bool {
+pub fn is_hangup_ignored() -> bool {
     false
 }
 
@@ -78,12 +78,12 @@ pub fn quote(word: &str) -> String {
     format!("\"{}{end}\"", word.replace('"', "\"\""))
 }
 
-pub(crate) fn lead_group(command: &mut Command) {
+pub fn lead_group(command: &mut Command) {
     command.creation_flags(CREATE_NEW_PROCESS_GROUP);
 }
 
 /// A job object, which the child's later children join.
-pub(crate) struct ProcessGroup(OwnedHandle);
+pub struct ProcessGroup(OwnedHandle);
 
 impl ProcessGroup {
     pub fn of(child: &tokio::process::Child) -> Option<Self> {
@@ -111,7 +111,7 @@ impl ProcessGroup {
     }
 
     /// Ctrl-C cannot be sent to one process. Every command survives a kill.
-    pub(crate) fn interrupt(&self) {
+    pub fn interrupt(&self) {
         self.kill();
     }
 
@@ -147,12 +147,12 @@ pub fn detach(command: &mut Command) {
 }
 
 /// After a kill, the directory stays among the user's temporary files.
-pub(crate) fn remove_at_exit(_: &Path) -> Option<Child> {
+pub fn remove_at_exit(_: &Path) -> Option<Child> {
     None
 }
 
 #[derive(Clone)]
-pub(crate) struct TerminalModes(u32);
+pub struct TerminalModes(u32);
 
 impl TerminalModes {
     pub fn get() -> io::Result<Self> {
@@ -161,7 +161,7 @@ impl TerminalModes {
         check(unsafe { GetConsoleMode(stdin().as_raw_handle(), &mut modes) }).map(|()| Self(modes))
     }
 
-    pub(crate) fn without_echo(self) -> Self {
+    pub fn without_echo(self) -> Self {
         Self(self.0 & !ENABLE_ECHO_INPUT)
     }
 
@@ -176,14 +176,14 @@ pub(crate) fn set_ack_timeout(_: &tokio::net::TcpStream, _: u32) -> io::Result<(
     Ok(())
 }
 
-pub(crate) fn raise_file_limit() -> io::Result<()> {
+pub fn raise_file_limit() -> io::Result<()> {
     Ok(())
 }
 
-pub(crate) fn tune_allocator(_: Option<i32>, _: i32, _: i32) {}
+pub fn tune_allocator(_: Option<i32>, _: i32, _: i32) {}
 
-pub(crate) fn release_free_memory() {}
+pub fn release_free_memory() {}
 
-pub(crate) fn with_huge_pages<T>(buffer: Vec<T>) -> Vec<T> {
+pub fn with_huge_pages<T>(buffer: Vec<T>) -> Vec<T> {
     buffer
 }
