@@ -4,7 +4,7 @@ use crate::harness::cluster::Cluster;
 use crate::harness::temp_dir;
 use farshore_core::host::task::splitmix;
 use farshore_core::level::FEATURE_LEVEL;
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::fs;
 use std::path::Path;
 
