@@ -57,7 +57,7 @@ async fn compaction_keeps_the_old_pack_until_the_new_one_reads_back() {
 #[tokio::test(start_paused = true)]
 async fn a_garbled_shard_does_not_count_as_repaired_and_is_not_sent_every_night() {
     let line = office_line();
-    let (home, _) = with_data(Home::with_buckets(3, &line).await).await;
+    let (home, saved) = with_data(Home::with_buckets(3, &line).await).await;
     let good = home.data_shards(0).await;
     home.disk(0).remove(&good[0].0).await.unwrap();
     home.set_refusal(0, Some(Refusal::Garbles(50_000)));
@@ -80,7 +80,9 @@ async fn a_garbled_shard_does_not_count_as_repaired_and_is_not_sent_every_night(
     home.set_refusal(0, None);
     home.pass_days(7);
     home.status().await;
-    assert!(home.data_shards(0).await == good);
+    assert_eq!(home.status().await.under_target, 0);
+    home.restore_from(&[0, 1], &saved).await.unwrap();
+    home.restore_from(&[0, 2], &saved).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
