@@ -260,7 +260,7 @@ def use(run, home):
     run("cat", "config", "latest")
     run("cat", "snapshot", one)
     run("cat", "tree", f"{one}:{tree}")
-    run("backup", "/", "--exclude", "/*")
+    run("backup", "/", "--exclude", "/*", code=3)
     run("cat", "layout", "latest")
     run("forget", "latest")
     run("tag", "--add", "c", one)
