@@ -13,9 +13,8 @@ signs of the code, so packing lines tighter saves none.
 import os
 import re
 import sys
-from pathlib import Path
-
 import tomllib
+from pathlib import Path
 
 BUDGET = Path(__file__).resolve().with_suffix(".toml")
 SLACK_MAX = 0.01
