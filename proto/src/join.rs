@@ -135,6 +135,8 @@ pub struct Joined {
 pub struct Request {
     secret: String,
     public_key: String,
+    /// Whether it joins as a node. Feature level 15 does not say.
+    is_node: Option<bool>,
 }
 
 /// The inviter's answer.
@@ -165,8 +167,13 @@ pub async fn admit(
         let secret: Option<[u8; 16]> = unhex(&request.secret);
         // Compare hashes, so that timing reveals nothing about the secret.
         let same = secret.is_some_and(|secret| hash_parts(&[&secret]) == hash_parts(&[&code.secret]));
-        let Some(public) = hex_bytes(&request.public_key).filter(|_| same) else {
-            let refused = "this code does not match the open invitation".to_owned();
+        let is_expected = request.is_node.is_none_or(|is_node| is_node == (*guest == Guest::Node));
+        let Some(public) = hex_bytes(&request.public_key).filter(|_| same && is_expected) else {
+            let refused = String::from(match guest {
+                _ if !same || is_expected => "this code does not match the open invitation",
+                Guest::Node => "this code is for a node; give it to `farshore node join`",
+                Guest::Client(_) => "this code is for a client; give it to `farshore join`",
+            });
             let answer = Answer { refused: refused.clone(), ..Answer::default() };
             send(&mut stream, &written(&answer)?).await?;
             return Err(JoinError::Refused(refused));
@@ -186,10 +193,12 @@ pub async fn admit(
     tokio::time::timeout(TIMEOUT, all).await.unwrap_or_else(late)
 }
 
-/// Joins with a code. Generates a key unless `key` is given.
+/// Joins as a node or as a client. A code for the other is refused, and stays valid. Generates a key unless
+/// `key` is given.
 pub async fn join(
     mut stream: Box<dyn ByteStream>,
     code: &JoinCode,
+    is_node: bool,
     key: Option<NewKey>,
 ) -> Result<Joined, JoinError> {
     let all = async {
@@ -199,7 +208,8 @@ pub async fn join(
         }
         let mut stream = connect_guest(&ca_pem, HOST, stream).await?;
         let key = key.map_or_else(NewKey::make, Ok)?;
-        let request = Request { secret: hex(&code.secret), public_key: hex(key.public()) };
+        let request =
+            Request { secret: hex(&code.secret), public_key: hex(key.public()), is_node: Some(is_node) };
         send(&mut stream, &written(&request)?).await?;
         let answer: Answer = read(&receive(&mut stream).await?)?;
         if !answer.refused.is_empty() {
@@ -271,7 +281,7 @@ mod tests {
         let validity = Validity::ten_years(SystemClock.now_ms());
         tokio::join!(
             admit(Box::new(a), theirs, expected, guest, "x = 1", validity),
-            join(Box::new(b), code, None)
+            join(Box::new(b), code, *guest == Guest::Node, None)
         )
     }
 

@@ -6,6 +6,7 @@ use crate::install::membership::invitation::Welcome;
 use crate::install::membership::joining;
 use crate::install::node::enrol::{check_writable, profile_of, read_code, redeem};
 use crate::output::terminal::print_info;
+use farshore_proto::tls::Caller;
 use farshore_sdk::{files, home};
 
 /// Runs `farshore join`.
@@ -17,12 +18,17 @@ pub async fn run(args: &JoinArgs, global: &Global) -> Result<u8, Exit> {
         Some(file) => check_writable(file)?,
         None => joining::check(global, true)?,
     }
-    let joined = redeem(&read_code(&args.code)?, None).await?;
+    let joined = redeem(&read_code(&args.code)?, false, None).await?;
     let Ok(welcome) = serde_json::from_str::<Welcome>(&joined.extra) else {
         let profile = profile_of(&joined, joined.extra.lines().map(String::from).collect());
+        let Caller::Client(name) = &joined.who else {
+            return Err(Exit::failure(
+                "that code was for `farshore node join`, and is used up; invite again",
+            ));
+        };
         let file = match &args.write {
             Some(file) => file.clone(),
-            None => home::secrets_dir()?.join(format!("{}.toml", profile.cluster.short())),
+            None => home::secrets_dir()?.join(format!("{}.{name}.toml", profile.cluster.short())),
         };
         files::write(&file, &profile.to_toml(), true)?;
         let next = format!("FARSHORE_PROFILE={} farshore -r REPOSITORY snapshots", file.display());

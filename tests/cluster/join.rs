@@ -1,6 +1,7 @@
 //! Enrolment with one-time codes, roles, certificate renewal on a running cluster, and the HTTP
 //! interface.
 
+use crate::harness::runner::failed;
 use crate::harness::{Dev, farshore, get, temp_dir, wait_for};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -49,6 +50,8 @@ fn a_code_lets_one_machine_in_and_certificates_change_while_it_runs() {
     assert_eq!(join(&guessed, &profile).status.code(), Some(12), "a wrong code is refused");
     let nowhere = work.path().join("nowhere/laptop.toml");
     assert!(!join(&code, &nowhere).status.success(), "which does not use the code up");
+    let as_node = farshore().args(["node", "join", &code, "--write"]).arg(work.path().join("no")).output();
+    failed(as_node.unwrap(), 12, "give it to `farshore join`");
     let joined = join(&code, &profile);
     assert!(joined.status.success(), "{}", String::from_utf8_lossy(&joined.stderr));
     assert!(inviting.wait().unwrap().success());
@@ -64,12 +67,22 @@ fn a_code_lets_one_machine_in_and_certificates_change_while_it_runs() {
     let again = ["invite", "--dir", dir.to_str().unwrap(), "laptop", "--role", "backup"];
     dev.fails(&again, 1, "invite another name");
 
+    // Without --write, each name gets a profile of its own.
+    for name in ["one", "two"] {
+        let (code, mut inviting) = invite(&dev, &dir, &[name, "--role", "restore"]);
+        let mut command = farshore();
+        command.env_clear().env("HOME", work.path()).args(["join", &code]);
+        assert!(command.status().unwrap().success() && inviting.wait().unwrap().success());
+    }
+    assert_eq!(fs::read_dir(work.path().join(".local/share/farshore/secrets")).unwrap().count(), 2);
+
     // A node joins.
     let listen = free_addr();
     let home = work.path().join("new");
     let (code, mut inviting) = invite(&dev, &dir, &["--node", &format!("new=cloud-b/south={listen}")]);
     let nowhere = farshore().args(["node", "join", &code, "--write"]).arg(&source).output().unwrap();
     assert!(!nowhere.status.success(), "a file is no directory, and the code is good still");
+    failed(join(&code, &work.path().join("node.toml")), 12, "give it to `farshore node join`");
     // The code comes from standard input, because other users can read arguments.
     let mut command = farshore();
     command.args(["node", "join", "--write"]).arg(&home).stdin(Stdio::piped());

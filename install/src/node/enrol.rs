@@ -60,8 +60,8 @@ pub fn profile_of(joined: &Joined, endpoints: Vec<String>) -> Profile {
     Profile { cluster: joined.cluster, endpoints, ca_cert, cert, key }
 }
 
-/// Redeems a one-time code.
-pub async fn redeem(code: &str, key: Option<NewKey>) -> Result<Joined, Exit> {
+/// Redeems a one-time code for a node or for a client.
+pub async fn redeem(code: &str, is_node: bool, key: Option<NewKey>) -> Result<Joined, Exit> {
     // The whole command may be pasted in place of its code.
     let mut words = code.split_whitespace().map(|word| word.trim_matches(['\'', '"']));
     let code: JoinCode = words.find_map(|word| word.parse().ok()).ok_or_else(|| Exit::failure(BadCode))?;
@@ -72,7 +72,7 @@ pub async fn redeem(code: &str, key: Option<NewKey>) -> Result<Joined, Exit> {
     };
     let dialled = tokio::time::timeout(DIAL_WAIT, host.net.dial(&code.addr)).await;
     let stream = dialled.unwrap_or_else(|late| Err(late.into())).map_err(unreachable)?;
-    join(stream, &code, key).await.map_err(|e| match e {
+    join(stream, &code, is_node, key).await.map_err(|e| match e {
         JoinError::Refused(_) | JoinError::Stranger => Exit::code(exit::WRONG_CREDENTIAL, e),
         other => Exit::failure(other),
     })

@@ -42,7 +42,7 @@ async fn write_files(args: &NodeJoinArgs, store: Option<&Store>) -> Result<(), E
     fs_err::create_dir_all(&dir).map_err(Exit::failure)?;
     check_writable(&path)?;
     let is_new = key.is_none();
-    let joined = redeem(&read_code(&args.code)?, key).await?;
+    let joined = redeem(&read_code(&args.code)?, true, key).await?;
     if path.exists() {
         return renew(&dir, &joined, is_new);
     }
@@ -80,7 +80,7 @@ async fn install(args: &NodeJoinArgs, store: Option<&Store>) -> Result<(), Exit>
     let dir = match (nodes.iter().find(is_same), bundle) {
         (Some(node), Some(_)) => node.dir.clone(),
         (Some(node), None) => {
-            renew(&node.dir, &redeem(&read_code(&args.code)?, read_key(&node.dir)?).await?, false)?;
+            renew(&node.dir, &redeem(&read_code(&args.code)?, true, read_key(&node.dir)?).await?, false)?;
             node.dir.clone()
         }
         (None, Some(bundle)) => install_new(bundle, store, args.witness, &default_dir)?,
@@ -91,7 +91,7 @@ async fn install(args: &NodeJoinArgs, store: Option<&Store>) -> Result<(), Exit>
                     .map_or(&default_dir, |store| Path::new(&store.location)),
             )?;
             let Joined { extra: config, ca_pem, cert_pem, key_pem, .. } =
-                redeem(&read_code(&args.code)?, None).await?;
+                redeem(&read_code(&args.code)?, true, None).await?;
             install_new(
                 NodeFiles { config, ca_pem, cert_pem, key_pem, bootstrap: None, keys: None },
                 store,
