@@ -113,11 +113,10 @@ pub fn bound(mutant: Mutant) -> Bound {
         Mutant::CompactUnpaid => (Place::Pinned("compaction-over-budget"), 20),
         Mutant::ListIndex => (Place::Pinned("store-emptied"), 20),
         Mutant::DropUnverified => (Place::Worlds(Profile::Bitrot), 20),
-        Mutant::CodeForAbsent
-        | Mutant::DropStronger
-        | Mutant::ReuseUnreadable
-        | Mutant::IgnoreRefusal
-        | Mutant::RetryAtOnce => (Place::Worlds(Profile::Weeks), 20),
+        Mutant::CodeForAbsent => (Place::Worlds(Profile::Weeks), 60),
+        Mutant::DropStronger | Mutant::ReuseUnreadable | Mutant::IgnoreRefusal | Mutant::RetryAtOnce => {
+            (Place::Worlds(Profile::Weeks), 20)
+        }
     };
     Bound { place, seeds }
 }
