@@ -73,6 +73,7 @@ fn a_code_lets_one_machine_in_and_certificates_change_while_it_runs() {
         let mut command = farshore();
         command.env_clear().env("HOME", work.path()).args(["join", &code]);
         assert!(command.status().unwrap().success() && inviting.wait().unwrap().success());
+        dev.ok(&["cluster", "revoke", name]);
     }
     assert_eq!(fs::read_dir(work.path().join(".local/share/farshore/secrets")).unwrap().count(), 2);
 
