@@ -21,6 +21,7 @@ use farshore_proto::channel;
 use farshore_proto::peers::Peers;
 use farshore_proto::status::ApiError;
 use farshore_proto::wire::{GetFactsRequest, NodeFacts, StatusReply, StatusRequest};
+use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -117,6 +118,13 @@ impl NodeContext {
                 .ok()?
                 .into_inner(),
         )
+    }
+
+    /// What the other nodes have observed, as far as they answer in time.
+    pub(crate) async fn facts_of_peers(&self) -> Result<Vec<NodeFacts>, CatalogueError> {
+        let mut others = self.view()?.nodes()?;
+        others.retain(|node| node.state.answers() && node.id != self.own.id);
+        Ok(join_all(others.iter().map(|node| self.facts_of(node.id))).await.into_iter().flatten().collect())
     }
 
     /// Whether automatic deletion is paused because the catalogue was recovered recently, or does

@@ -16,6 +16,7 @@ const PINNED: &[(&str, &str)] = scenarios![
     "backup-fills-last-node",
     "brief-policy",
     "compaction-over-budget",
+    "compaction-without-reads",
     "confirmed-without-stores",
     "corrupt-copy-on-full-node",
     "destroyed-voter-clock",

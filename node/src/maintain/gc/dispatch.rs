@@ -23,7 +23,7 @@ use farshore_core::topology::NodeRecord;
 use farshore_proto::channel;
 use farshore_proto::status::ApiError;
 use farshore_proto::wire::CopyState;
-use futures_util::future::{join_all, select_all};
+use futures_util::future::select_all;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -165,16 +165,14 @@ impl Job {
     /// A store that takes writes but refuses reads would fail the read-back, after all the traffic.
     async fn check_stores_can_be_read(&self) -> Result<(), WorkFailed> {
         let own = self.ctx.store.refused();
-        let others = self.nodes.iter().filter(|node| node.state.answers() && node.id != self.ctx.own.id);
-        let facts = join_all(Vec::from_iter(others.map(|node| self.ctx.facts_of(node.id)))).await;
-        let refusals = facts.into_iter().flatten().map(|facts| (facts.refused_reads, facts.refused_writes));
-        match refusals
-            .chain([(own.reads, own.writes)])
-            .find_map(|(reads, writes)| reads.filter(|_| writes.is_none()))
-        {
-            Some(why) => Err(WorkFailed(format!("a store refuses reads: {why}"))),
-            None => Ok(()),
+        let peers = self.ctx.facts_of_peers().await?.into_iter();
+        let refusals = peers.map(|facts| (facts.refused_reads, facts.refused_writes));
+        for refused in refusals.chain([(own.reads, own.writes)]) {
+            if let (Some(why), None) = refused {
+                return Err(WorkFailed(format!("a store refuses reads: {why}")));
+            }
         }
+        Ok(())
     }
 
     /// Returns the new pack if it is strong enough and reads back, and otherwise abandons it. `None` if stores have

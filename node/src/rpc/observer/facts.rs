@@ -18,7 +18,6 @@ use farshore_proto::version;
 use farshore_proto::wire::{
     ClientVersion, ClusterFacts, ExpiringClient, NodeFacts, NodeSpace, UncallableNode, UnwritableNodes,
 };
-use futures_util::future::join_all;
 use std::collections::BTreeSet;
 
 /// The facts of every node that answers in time.
@@ -28,7 +27,7 @@ pub(super) async fn of_cluster(
     outages: &Outages,
     coverage: &Coverage,
 ) -> Result<ClusterFacts, ApiError> {
-    let mut facts = ClusterFacts { nodes: of_peers(ctx).await? };
+    let mut facts = ClusterFacts { nodes: ctx.facts_of_peers().await.map_err(internal)? };
     facts.nodes.push(of_this_node(ctx, call_backs, outages)?);
     let locked: BTreeSet<NodeId> =
         facts.nodes.iter().filter(|facts| facts.lock_period_ms > 0).map(|facts| NodeId(facts.node)).collect();
@@ -40,15 +39,9 @@ pub(super) async fn of_cluster(
     Ok(facts)
 }
 
-async fn of_peers(ctx: &NodeContext) -> Result<Vec<NodeFacts>, ApiError> {
-    let mut others = ctx.view().and_then(|view| view.nodes()).map_err(internal)?;
-    others.retain(|node| node.state.answers() && node.id != ctx.own.id);
-    Ok(join_all(others.iter().map(|node| ctx.facts_of(node.id))).await.into_iter().flatten().collect())
-}
-
 /// The nodes whose stores refuse writes, and the space of the others.
 pub(super) async fn unwritable(ctx: &NodeContext) -> Result<UnwritableNodes, ApiError> {
-    let peers = of_peers(ctx).await?;
+    let peers = ctx.facts_of_peers().await.map_err(internal)?;
     let refusing = peers.iter().filter(|facts| facts.refused_writes.is_some()).map(|facts| facts.node);
     Ok(UnwritableNodes {
         nodes: refusing.chain(ctx.store.refused().writes.map(|_| ctx.own.id.0)).collect(),
