@@ -146,7 +146,7 @@ mutants! {
         "A cold migration does not block writes.";
     StalePolicy, "stale-policy", "heals",
         "A client keeps using the policy from when it opened the repository.";
-    SpoiltStays, "spoilt-stays", "heals",
+    CorruptStays, "corrupt-stays", "heals",
         "A corrupt shard unknown to the catalogue is never removed, so every scrub finds it again.";
     CorruptTakesSpace, "corrupt-takes-space", "heals",
         "A full node refuses the shard that would replace its corrupt copy.";

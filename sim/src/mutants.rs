@@ -106,7 +106,7 @@ pub fn bound(mutant: Mutant) -> Bound {
         Mutant::LevelTwice => storm(300),
         Mutant::StalePolicy => (Place::Pinned("outdated-policy"), 60),
         Mutant::CorruptTakesSpace => (Place::Pinned("corrupt-copy-on-full-node"), 60),
-        Mutant::SpoiltStays => (Place::Worlds(Profile::Bitrot), 60),
+        Mutant::CorruptStays => (Place::Worlds(Profile::Bitrot), 60),
         Mutant::TrustReplica => (Place::Pinned("machine-rolled-back"), 20),
         Mutant::DeleteSuspect => (Place::Pinned("files-away"), 20),
         Mutant::BaseNotLive => (Place::Pinned("patched-file-outlives-base"), 20),

@@ -163,7 +163,7 @@ impl OrphanScanner {
         let now_ms = view.witnessed_ms()?;
         let mut notes = Vec::new();
         let mut due = Due::default();
-        for (shard, entry) in page.iter().filter(|(_, entry)| !(entry.bad && mutant(Mutant::SpoiltStays))) {
+        for (shard, entry) in page.iter().filter(|(_, entry)| !(entry.bad && mutant(Mutant::CorruptStays))) {
             let Some(origin) = classifier.origin(*shard, entry)? else { continue };
             let noted = ctx.store.orphans.get(*shard)?;
             let since_ms = noted.map_or_else(|| first_seen_ms(&ctx, view), |note| note.since_ms);
