@@ -168,7 +168,7 @@ pub async fn admit(
         // Compare hashes, so that timing reveals nothing about the secret.
         let same = secret.is_some_and(|secret| hash_parts(&[&secret]) == hash_parts(&[&code.secret]));
         let is_expected = request.is_node.is_none_or(|is_node| is_node == (*guest == Guest::Node));
-        let Some(public) = hex_bytes(&request.public_key).filter(|_| same && is_expected) else {
+        let (Some(public), true) = (hex_bytes(&request.public_key), same && is_expected) else {
             let refused = String::from(match guest {
                 _ if !same || is_expected => "this code does not match the open invitation",
                 Guest::Node => "this code is for a node; give it to `farshore node join`",
