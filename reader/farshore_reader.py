@@ -43,8 +43,8 @@ except ImportError as missing:
     sys.exit(f"{missing}; run: python3 -m venv ./reader; ./reader/bin/pip install argon2-cffi blake3 "
              f"cryptography zstandard\nthen start again with: ./reader/bin/python3 -I {sys.argv[0]} ...")
 
-FORMAT = "a7ba27168c8c85e9"  # checksum of the types and test vectors that this file follows
-LEVEL_MAX = 15
+FORMAT = "e3566e647b2ec4f2"  # checksum of the types and test vectors that this file follows
+LEVEL_MAX = 16
 CONFIG_MAX = 4
 BLOCK, PAGE, CHUNK_MAX, DATA, TREE, INLINE, LIST, SLICE = 65536, 4096, 8 << 20, 1, 2, 0, 1, 2
 SOURCE, PATCH_HINT, SOURCES_MAX = 1 << 31, 1 << 30, 16
@@ -273,6 +273,8 @@ class Snapshot:
         self.tags, self.partial = [record.take(8) for _ in record.items()], record.varint()
         self.descriptions, _live = [record.blob()], record.blob()
         self.given_date, self.forgotten, self.forgotten_earlier = 2**64, False, False
+    def is_departure(self) -> bool:
+        return any(tag.startswith(b"\0\0\x0b") for tag in self.tags)
     def order(self) -> tuple[int, int]:
         return min(self.committed, self.given_date), self.committed
 
@@ -286,7 +288,7 @@ class Repository:
         if saved and (snapshot := self.snapshots.get(request.take(32, skip=16))):  # The run's id is first.
             snapshot.tags = [tag for tag in snapshot.tags if tag != b"\0\0unconf"]
     def change(self, request: Cursor) -> None:
-        if (change := request.variant(13, "RepoChange")) in (0, 1):  # Forget, Undelete
+        if (change := request.variant(14, "RepoChange")) in (0, 1):  # Forget, Undelete
             for snapshot in filter(None, [self.snapshots.get(request.take(32)) for _ in request.items()]):
                 snapshot.forgotten = change == 0
                 snapshot.forgotten_earlier &= change == 0
@@ -794,6 +796,7 @@ def date(milliseconds: int) -> str:
 
 def summary(snapshot: Snapshot, keys: Keys) -> str:
     states = ["forgotten"] * snapshot.forgotten + [RESULTS[tag] for tag in snapshot.tags if tag in RESULTS]
+    states = ["deleted files" if state == "failed" and snapshot.is_departure() else state for state in states]
     try:
         info = Description(snapshot, keys)
         states += ["incomplete"] if info.unreadable and "incomplete" not in states else []
@@ -809,7 +812,7 @@ def has_other_source(snapshot: Snapshot, info: Description, keys: Keys) -> bool:
 
 def read_snapshot(args: argparse.Namespace, snapshots: list[Snapshot], chunks: Chunks) -> int:
     name, _, path = args.snapshot.partition(":")
-    listed = [snapshot for snapshot in snapshots if not snapshot.forgotten]
+    listed = [snapshot for snapshot in snapshots if not snapshot.forgotten and not snapshot.is_departure()]
     found = [snapshot for snapshot in snapshots if name and snapshot.id.hex().startswith(name.lower())]
     succeeded = [s for s in listed if {"failed", "unconfirmed"}.isdisjoint(map(RESULTS.get, s.tags))]
     found = succeeded[-1:] if name == "latest" else found

@@ -2,13 +2,14 @@
 
 use crate::args::{Global, Originals};
 use crate::exit::Exit;
-use crate::input::filter::select_snapshots;
+use crate::input::filter::filter_with_default_host;
 use crate::input::signals::run_with_progress;
 use crate::output::json::{self, Id};
 use crate::output::progress::{Meter, Work};
 use crate::output::terminal::{display_path, print_info, warn};
 use crate::output::text::count;
 use crate::output::zone;
+use farshore_client::list::{LATEST, pick};
 use farshore_client::progress::{Event, Progress};
 use farshore_client::repair::Damage;
 use farshore_client::rewrite::{Options, Rewritten};
@@ -19,15 +20,23 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The selected snapshots, each once, and the options that concern them.
+/// The selected snapshots and departures, each once, and the options that concern them.
 pub(crate) async fn select(
     repository: &Repository,
     args: Originals,
+    global: &Global,
 ) -> Result<(Vec<Snapshot>, Options), Exit> {
     if !args.dry_run {
         repository.check_may_revise().await?;
     }
-    let mut snapshots = select_snapshots(repository, &args.snapshots, args.filter).await?;
+    let listing = repository.list(&filter_with_default_host(args.filter, &args.snapshots)?).await?;
+    listing.notice().inspect(|text| warn(global, text));
+    let mut snapshots = listing.clone().with_departures();
+    if !args.snapshots.is_empty() {
+        let named =
+            |name: &String| pick(if name == LATEST { &listing.snapshots } else { &snapshots }, name).cloned();
+        snapshots = args.snapshots.iter().map(named).collect::<Result<_, _>>()?;
+    }
     let mut seen = BTreeSet::new();
     snapshots.retain(|snapshot| seen.insert(snapshot.id));
     let mut options = Options::default();

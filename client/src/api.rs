@@ -397,6 +397,8 @@ pub struct SnapshotProbe {
     pub failed: Vec<NodeId>,
     /// Nodes whose store works, but lacks shards.
     pub lacking: Vec<NodeId>,
+    /// The tags of its label; none if it was forgotten.
+    pub tags: Vec<[u8; 8]>,
 }
 
 /// An agent job that is overdue or has failed.

@@ -39,8 +39,6 @@ pub mod builders;
 
 mod saved_file;
 
-pub mod drops;
-
 pub mod copy;
 
 pub mod removal;
@@ -61,6 +59,8 @@ mod snapshot_source;
 pub mod stats;
 
 pub mod tag;
+
+pub mod deleted;
 
 pub mod attachment;
 

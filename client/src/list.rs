@@ -16,7 +16,7 @@ use farshore_core::retention::BackupResult;
 use std::sync::Arc;
 
 /// Minimum length of a snapshot id prefix.
-const SHORT_ID_DIGITS_MIN: usize = 4;
+pub const SHORT_ID_DIGITS_MIN: usize = 4;
 /// The name of the newest snapshot whose run has not failed.
 pub const LATEST: &str = "latest";
 /// Maximum number of unreadable snapshots named in a notice.
@@ -66,6 +66,8 @@ pub struct Listing {
     pub snapshots: Vec<Snapshot>,
     /// All unreadable snapshots. They cannot be filtered, because the filtered fields are sealed.
     pub unreadable: Vec<Unreadable>,
+    /// The departures that match the filter: snapshots of only the files that have left a job.
+    pub departures: Vec<Snapshot>,
 }
 
 impl Listing {
@@ -75,7 +77,12 @@ impl Listing {
             return pick(&self.snapshots, name).map(|snapshot| snapshot.id);
         }
         let unreadable = self.unreadable.iter().map(|snapshot| snapshot.id);
-        match_prefix(self.snapshots.iter().map(|snapshot| snapshot.id).chain(unreadable), name)
+        match_prefix(self.snapshots.iter().chain(&self.departures).map(|one| one.id).chain(unreadable), name)
+    }
+
+    /// The departures and the snapshots, which together have all that can be restored.
+    pub fn with_departures(self) -> Vec<Snapshot> {
+        [self.departures, self.snapshots].concat()
     }
 
     /// Like [`Self::id_of`]. After a failed run, `latest` may be meant for that run's snapshot, and is refused.
@@ -173,8 +180,9 @@ fn open_sorted(keys: &RepoKeys, listed: &[Listed], filter: &Filter) -> (Listing,
     let mut later = false;
     for listed in listed {
         match open(keys, listed) {
-            Ok(snapshot) if filter.admits(&snapshot.info) => all.snapshots.push(snapshot),
-            Ok(_) => {}
+            Ok(snapshot) if !filter.admits(&snapshot.info) => {}
+            Ok(snapshot) if snapshot.info.is_departure() => all.departures.push(snapshot),
+            Ok(snapshot) => all.snapshots.push(snapshot),
             Err(error) => {
                 later |= matches!(error, Error::LaterKeys { .. });
                 let (SnapshotRecord { id, committed_ms, .. }, marks) = listed;
@@ -188,6 +196,7 @@ fn open_sorted(keys: &RepoKeys, listed: &[Listed], filter: &Filter) -> (Listing,
     }
     // Two snapshots of one millisecond keep a stable order.
     all.snapshots.sort_by_key(|s| (s.committed_ms, s.info.time_ms, s.id));
+    all.departures.sort_by_key(|s| (s.committed_ms, s.id));
     all.unreadable.sort_by_key(|s| (s.committed_ms, s.id));
     (all, later)
 }
@@ -445,7 +454,7 @@ mod tests {
             let snapshots = vec![incomplete, snapshot([2, 0, 0], 2, "h", &[tag])];
             assert_eq!(pick(&snapshots, LATEST).unwrap().id, snapshots[0].id);
             assert!(pick(&snapshots[1..], LATEST).unwrap_err().to_string().contains("give 02000000"));
-            let listing = Listing { snapshots, unreadable: vec![] };
+            let listing = Listing { snapshots, ..Listing::default() };
             assert!(listing.id_to_remove(LATEST).is_err(), "it would remove the last good one");
             assert_eq!(listing.id_to_remove("0200").unwrap(), listing.snapshots[1].id);
         }

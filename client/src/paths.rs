@@ -99,10 +99,6 @@ impl BoundedPaths {
         true
     }
 
-    pub(crate) fn overlaps(&self, path: &[u8]) -> bool {
-        self.all.overlaps(path)
-    }
-
     /// The paths that are listed themselves, or else the directories that stand for others.
     pub fn list(&self, merged: bool) -> Vec<Vec<u8>> {
         self.all
@@ -132,6 +128,6 @@ mod tests {
         all.iter().for_each(|path| bounded.add(path.clone().into(), 1_000));
         assert!(bounded.bytes <= 1_000 && bounded.list(false).contains(&b"/src/shop/.env".to_vec()));
         assert!(all.iter().all(|path| bounded.all.holder(path.as_bytes()).is_some()));
-        assert!(!bounded.overlaps(b"/src/shop/app.py"));
+        assert!(!bounded.all.overlaps(b"/src/shop/app.py"));
     }
 }

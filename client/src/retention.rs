@@ -8,15 +8,18 @@ pub mod plan;
 pub use {
     crate::api::{Dates, GarbageReport},
     farshore_core::catalogue::{Lock, LockMode, RepoLock},
-    farshore_core::retention::{BadPolicy, End, Policy, Reason, TagHash, Verdict},
+    farshore_core::retention::{
+        Answer, BadPolicy, Departure, End, Policy, Question, Reason, TagHash, Verdict,
+    },
 };
 
+use crate::api::CatalogueApi;
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
-use crate::list::Snapshot;
+use crate::list::{Listed, Snapshot};
 use farshore_core::catalogue::RepoSettings;
-use farshore_core::id::SnapshotId;
-use farshore_core::retention_planner::Hold;
+use farshore_core::id::{RepoId, SnapshotId};
+use farshore_core::retention::Candidate;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -126,15 +129,16 @@ pub struct ForgetPlan {
     /// The groups, sorted by key.
     pub groups: Vec<GroupPlan>,
     names: BTreeMap<TagHash, String>,
-    /// The snapshots that stay for a reason that [`Reason`] cannot name.
-    held: BTreeMap<SnapshotId, Hold>,
+    /// The departures that are older than [`Policy::keep_deleted_ms`], if the rules have that.
+    pub expired: Vec<Departure>,
 }
 
 impl ForgetPlan {
     /// Returns the snapshots to forget. Call [`Self::check`] first, or use `Repository::apply_retention`.
     pub fn removed(&self) -> Vec<SnapshotId> {
         let rows = self.groups.iter().flat_map(|group| &group.rows);
-        rows.filter(|(_, verdict)| !verdict.kept()).map(|(snapshot, _)| snapshot.id).collect()
+        let leaving = rows.filter(|(_, verdict)| !verdict.kept()).map(|(snapshot, _)| snapshot.id);
+        leaving.chain(self.expired.iter().map(|departure| departure.id)).collect()
     }
     /// Fails if a group is [emptied](GroupPlan::emptied).
     pub fn check(&self) -> Result<()> {
@@ -151,37 +155,7 @@ impl ForgetPlan {
     }
     /// Returns the reasons for keeping a snapshot, worded as in restic.
     pub fn reasons(&self, verdict: &Verdict) -> Vec<String> {
-        let describe = |reason: &Reason| match (self.hold_of(verdict, reason), reason) {
-            (Some(hold), _) => hold.describe(),
-            (_, Reason::Suspect { .. }) if verdict.suspicion.is_none() => {
-                "around a suspected encryption or a jump in size".into()
-            }
-            _ => reason.describe(&self.policy, &|tag| self.tag(tag)),
-        };
-        verdict.reasons.iter().map(describe).collect()
-    }
-    /// Describes until when one of a verdict's reasons applies.
-    pub fn until(&self, verdict: &Verdict, reason: &Reason) -> String {
-        self.hold_of(verdict, reason).map_or_else(|| reason.until(), Hold::until)
-    }
-    /// A hold is the last reason of its verdict.
-    fn hold_of(&self, verdict: &Verdict, reason: &Reason) -> Option<&Hold> {
-        if verdict.reasons.last() == Some(reason) { self.held.get(&verdict.id) } else { None }
-    }
-    pub(crate) fn keep_stronger(&mut self, stronger: BTreeMap<SnapshotId, String>) {
-        self.hold(stronger.into_iter().map(|(id, domain)| (id, Hold::Stronger(domain))).collect());
-    }
-    /// [`Reason`] cannot grow, so these snapshots count as kept by the repository.
-    fn hold(&mut self, mut holds: BTreeMap<SnapshotId, Hold>) {
-        for (_, verdict) in self.groups.iter_mut().flat_map(|group| &mut group.rows) {
-            if let Some(hold) = holds.remove(&verdict.id)
-                && !self.held.contains_key(&verdict.id)
-            {
-                let end = End { ends: true, by_newer: hold.end_ms().is_none(), not_before_ms: hold.end_ms() };
-                verdict.reasons.push(Reason::OwnPolicy { end });
-                self.held.insert(verdict.id, hold);
-            }
-        }
+        verdict.reasons.iter().map(|reason| reason.describe(&self.policy, &|tag| self.tag(tag))).collect()
     }
     /// A tag's name if some snapshot or the caller has it, else its hash.
     fn tag(&self, tag: TagHash) -> String {
@@ -238,6 +212,24 @@ pub fn lock_of(snapshot: &Snapshot, settings: &RepoSettings, now_ms: u64) -> Opt
 pub(crate) fn locked_until_ms(snapshot: &Snapshot, settings: &RepoSettings, bypass: bool) -> Option<u64> {
     let binding = locks(snapshot, settings).filter(|lock| !(bypass && lock.mode == LockMode::Governance));
     binding.map(|lock| lock.until_ms).max()
+}
+
+/// The departures among the `listed` snapshots of a repository, oldest first.
+pub(crate) async fn departures_of(
+    api: &dyn CatalogueApi,
+    repo: RepoId,
+    listed: &[Listed],
+) -> Result<Vec<Departure>> {
+    if listed.iter().all(|(record, _)| record.label.lineage().departed_from.is_none()) {
+        return Ok(Vec::new());
+    }
+    let ((settings, _), dates) = tokio::try_join!(api.settings(repo), api.dates(repo))?;
+    let candidate = |(record, marks): &Listed| Candidate {
+        committed_ms: dates.of(record.id, record.committed_ms),
+        ..Candidate::of_record(record, marks, &settings)
+    };
+    let policy = stored(&settings).ok().flatten().unwrap_or_default();
+    Ok(Departure::list(&Vec::from_iter(listed.iter().map(candidate)), policy.keep_deleted_ms))
 }
 
 #[cfg(test)]

@@ -15,9 +15,11 @@ use crate::pattern::names;
 use crate::progress::{Event, Progress};
 use crate::retention::locked_until_ms;
 use crate::snapshot_source::SnapshotSource;
+use crate::walk::{Subtree, top_entry};
 use farshore_core::catalogue::Revision;
 use farshore_core::host::random;
 use farshore_core::id::{PackNo, SnapshotId};
+use farshore_core::retention::lineage::Lineage;
 use farshore_core::units::rfc3339;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -138,6 +140,14 @@ impl Rewrite<'_> {
         let Rewrite { repository, original, options, .. } = *self;
         let removed = Mutex::default();
         let draft = self.build(replay, &*ctx.progress, &removed).await?;
+        let is_emptied =
+            draft.stats.total_files == 0 && self.lost.is_none() && draft.root != original.info.root;
+        if is_emptied && original.info.is_departure() && self.empties_its_source().await? {
+            let id = original.id.short();
+            return Err(Error::Invalid(format!(
+                "no file would remain of the source that the files in {id} have left; check the patterns"
+            )));
+        }
         let info = self.describe(&draft);
         let dates = repository.dates().await?;
         let was_ms = dates.of(original.id, original.committed_ms);
@@ -154,25 +164,50 @@ impl Rewrite<'_> {
                 && other.info.has_same_origin(&info)
                 && original.info.tags.iter().all(|tag| other.info.tags.contains(tag))
         };
-        outcome.snapshot =
-            repository.list(&Filter::default()).await?.snapshots.iter().find(is_equal).map(|s| s.id);
+        let listed = repository.list(&Filter::default()).await?.with_departures();
+        outcome.snapshot = listed.iter().find(is_equal).map(|s| s.id);
         let forget = options.forget.then_some(original.id);
         if outcome.is_lost || outcome.snapshot.is_some() {
             repository.forget(forget.as_slice(), false).await?;
         } else {
             let id = *outcome.snapshot.insert(SnapshotId(random(&*ctx.host.entropy)));
-            let (attachment, mut scope) = repository.appended_fields(original).await?;
+            let (former, attachment, mut scope) = repository.open_record(original).await?;
+            let lineage = Lineage { follows: Vec::new(), ..former.label.lineage() };
             scope.origin.installation.take_if(|_| info.host != original.info.host);
             note_removed(&mut scope, &info, removed.into_inner().expect("lock poisoned"));
-            replay
-                .commit(
-                    &draft,
-                    backup::record(ctx, id, &info, attachment.as_deref(), &scope)?,
-                    Revision::Dated { date_ms, forget },
-                )
-                .await?;
+            let mut record = backup::record(ctx, id, &info, attachment.as_deref(), &scope, lineage)?;
+            record.label.bytes = record.label.bytes.min(former.label.bytes);
+            replay.commit(&draft, record, Revision::Dated { date_ms, forget }).await?;
         }
         Ok(outcome)
+    }
+
+    /// Tells the entries to remove.
+    fn filter(&self) -> impl Fn(&[u8], &Entry) -> bool + Sync + use<> {
+        let patterns = Rules { exclude: self.options.exclude.clone(), ..Rules::default() }.excludes();
+        let size_max = self.options.larger_than.unwrap_or(u64::MAX);
+        move |path, entry| {
+            matches!(entry.node, Node::File { size, .. } if size > size_max)
+                || patterns.matches(&Vec::from_iter(names(path)))
+        }
+    }
+
+    /// Whether it would remove every file of the newest backup of the original's paths. A departure may lose all its
+    /// files, but not to such a mistyped pattern.
+    async fn empties_its_source(&self) -> Result<bool> {
+        let own = &self.original.info;
+        let mut all = self.repository.list(&Filter::default()).await?.snapshots;
+        all.retain(|one| (&one.info.host, &one.info.paths) == (&own.host, &own.paths));
+        let Some(newest) = all.iter().rfind(|one| one.info.stats.total_files > 0) else { return Ok(false) };
+        let is_removed = self.filter();
+        let trees = self.repository.restore_context().trees;
+        let mut entries = Subtree::new(&trees, b"/", top_entry(newest.info.root));
+        while let Some((path, entry)) = entries.next().await? {
+            if entry.node.dir().is_none() && !is_removed(&path, &entry) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     async fn build(
@@ -181,11 +216,9 @@ impl Rewrite<'_> {
         progress: &dyn Progress,
         removed: &Mutex<BoundedPaths>,
     ) -> Result<Draft> {
-        let patterns = Rules { exclude: self.options.exclude.clone(), ..Rules::default() }.excludes();
-        let size_max = self.options.larger_than.unwrap_or(u64::MAX);
+        let is_removed = self.filter();
         let edit = |path: &[u8], entry: Entry| {
-            let is_large = matches!(entry.node, Node::File { size, .. } if size > size_max);
-            if is_large || patterns.matches(&Vec::from_iter(names(path))) {
+            if is_removed(path, &entry) {
                 progress.event(Event::Removed { path });
                 removed.lock().expect("lock poisoned").add(path.into(), LEFT_OUT_BYTES_MAX);
                 return None;
@@ -202,7 +235,10 @@ impl Rewrite<'_> {
         let id = self.original.id.short();
         let has_new_gaps = now.unreadable > was.unreadable;
         let is_changed = is_relabelled || has_new_gaps || draft.root != self.original.info.root;
-        let is_emptied = now.total_files + now.others == 0 && was.total_files + was.others > 0;
+        // An empty departure still carries its question.
+        let is_emptied = now.total_files + now.others == 0
+            && was.total_files + was.others > 0
+            && !self.original.info.is_departure();
         if has_new_gaps && self.lost.is_none() {
             return Err(Error::Invalid(format!(
                 "snapshot {id} cannot be read in full, and is left as it is; run `farshore check`"
@@ -233,7 +269,12 @@ impl Rewrite<'_> {
         let mut info = self.original.info.clone();
         let options = self.options;
         let SnapshotStats { total_files, total_bytes, others, unreadable, .. } = draft.stats;
-        info.stats = SnapshotStats { total_files, total_bytes, others, unreadable, ..info.stats };
+        let files_new = if info.is_departure() {
+            info.stats.files_new.min(total_files + others)
+        } else {
+            info.stats.files_new
+        };
+        info.stats = SnapshotStats { total_files, total_bytes, others, unreadable, files_new, ..info.stats };
         (info.root, info.unreadable) = (draft.root, draft.gaps.clone());
         info.host = options.host.clone().unwrap_or(info.host);
         info.time_ms = options.time_ms.unwrap_or(info.time_ms);

@@ -5,8 +5,10 @@ use crate::client::Repository;
 use crate::error::{Error, Result};
 use crate::format::SnapshotInfo;
 use crate::list::{Snapshot, records};
+use crate::snapshot_index::Saved;
 use farshore_core::catalogue::RepoChange;
 use farshore_core::limits::SNAPSHOT_TAGS_MAX;
+use farshore_core::retention::{Answer, Question};
 use std::collections::BTreeSet;
 
 /// A change to a snapshot's tags.
@@ -66,10 +68,28 @@ impl Repository {
             snapshot: record.id,
             expected: record.sealed_hash(),
             sealed: info.seal_over(&record.sealed, &keys, &record.id, self.host().entropy.as_ref())?,
-            tags: label_tags(&keys, &info, &scope),
+            tags: label_tags(&keys, &info, &scope, record.label.lineage()),
         };
         self.catalogue().change_repository(self.id(), change).await?;
+        for (question, was, is) in [
+            (Question::Collapsed, snapshot.info.has_collapsed(), info.has_collapsed()),
+            (Question::Encrypted, snapshot.info.looks_encrypted(), info.looks_encrypted()),
+        ] {
+            if was && !is {
+                self.drop_question_of(&info, question).await?;
+            }
+        }
         Ok(true)
+    }
+
+    /// Removing the tag of a question from the snapshot that has raised it says that the change was the user's.
+    async fn drop_question_of(&self, raiser: &SnapshotInfo, question: Question) -> Result<()> {
+        for Saved { snapshot, lineage, .. } in self.snapshot_index().await?.departures {
+            if lineage.question == Some(question) && snapshot.info.scan_start_ms == raiser.scan_start_ms {
+                self.client().answer(self.id(), snapshot.id, Answer::Dropped).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Labels the unnamed streams of earlier releases as such, so that the leader's retention tells them apart.
@@ -78,10 +98,10 @@ impl Repository {
         for (record, _) in records(self.catalogue(), self.id(), false).await? {
             let Ok((info, _, scope)) = SnapshotInfo::open_record(&keys, &record) else { continue };
             // The label of a running job's snapshot is about to change.
-            if record.label.partial || info.is_unconfirmed() || scope.command.is_some() {
+            if !record.label.is_backup() || info.is_unconfirmed() || scope.command.is_some() {
                 continue;
             }
-            let tags = label_tags(&keys, &info, &scope);
+            let tags = label_tags(&keys, &info, &scope, record.label.lineage());
             if scope.stream(&info.paths).is_none() || tags == record.label.tags {
                 continue;
             }

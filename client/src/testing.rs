@@ -29,6 +29,7 @@ use farshore_core::os;
 use farshore_core::pack::PackBuilder;
 use farshore_core::peer::{Receipt, ShardError, ShardIo, ShardPut, ShardRef};
 use farshore_core::policy::Policy;
+use farshore_core::retention::lineage::Lineage;
 use farshore_core::shard::{ShardRange, hash_shard};
 use farshore_core::topology::{Name, NodeRecord, NodeState};
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,6 +82,8 @@ pub struct State {
     pub moving: bool,
     /// Number of `locate` calls that succeed before the cluster becomes unreachable.
     pub answers: Option<u64>,
+    /// Number of snapshots that are committed before the client is killed.
+    pub commits: Option<u64>,
     /// Makes `close_session` hang.
     pub closing_hangs: bool,
     pub next_ordinal: u64,
@@ -298,6 +301,9 @@ impl CatalogueApi for MemoryCluster {
         drop(self.commit_gate.lock().await);
         let mut state = self.state();
         state.alive(session)?;
+        if let Some(left) = &mut state.commits {
+            *left = left.checked_sub(1).ok_or_else(|| Error::Invalid("the client was killed".into()))?;
+        }
         let live = roaring::RoaringTreemap::deserialize_from(&snapshot.live[..]).unwrap();
         let known: BTreeSet<u64> = state.chunks.values().map(|c| c.ordinal.0).collect();
         let gone: Vec<_> = live.iter().filter(|o| !known.contains(o)).map(Ordinal).collect();
@@ -312,6 +318,10 @@ impl CatalogueApi for MemoryCluster {
             state.snapshots.remove(&(snapshot.repo, replaced));
         }
         state.partial_commits += u64::from(snapshot.label.partial);
+        let follows = snapshot.label.lineage().follows;
+        let compared =
+            state.snapshots.values_mut().filter(|old| follows.contains(&Lineage::key_of(&old.id.0)));
+        compared.for_each(|old| old.label.mark_compared());
         state.snapshots.insert((snapshot.repo, snapshot.id), snapshot);
         Ok(SnapshotCommitted { committed_ms, under_target: 0 })
     }
@@ -326,6 +336,16 @@ impl CatalogueApi for MemoryCluster {
         let Revision::Dated { date_ms, forget } = revision else { return Err(refusal()) };
         self.dates.lock().unwrap().insert(snapshot.id, date_ms);
         self.commit_snapshot(session, snapshot, forget.or(replaces)).await
+    }
+    async fn probe_snapshot(
+        &self,
+        repo: RepoId,
+        id: SnapshotId,
+    ) -> Result<Option<crate::api::SnapshotProbe>> {
+        let state = self.state();
+        let departure = state.snapshots.get(&(repo, id)).filter(|one| !one.label.is_backup());
+        Ok(departure
+            .map(|one| crate::api::SnapshotProbe { tags: one.label.tags.clone(), ..Default::default() }))
     }
     async fn dates(&self, _: RepoId) -> Result<Dates> {
         Ok(Dates { may_revise: true, given: self.given_dates() })
@@ -361,6 +381,12 @@ impl CatalogueApi for MemoryCluster {
             RepoChange::SetConfig { sealed_config } => {
                 let known = state.repos.values_mut().find(|known| known.id == repo);
                 known.ok_or_else(|| Error::RepositoryMissing("?".into()))?.sealed_config = sealed_config;
+                return Ok(0);
+            }
+            RepoChange::Answer { snapshot, answer } => {
+                let now_ms = state.clock_ms;
+                let known = state.snapshots.get_mut(&(repo, snapshot));
+                known.ok_or_else(|| Error::SnapshotMissing(snapshot.short()))?.label.answer(answer, now_ms);
                 return Ok(0);
             }
             _ => return Err(Error::Protocol("a cluster in memory has neither trash nor locks".into())),

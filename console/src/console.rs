@@ -222,7 +222,13 @@ impl Console {
         let name = if name.is_empty() { LATEST } else { name };
         match pick(&self.last_listing(), name) {
             Ok(known) if name != LATEST => Ok(known.clone()),
-            _ => Ok(pick(&self.snapshots().await?, name)?.clone()),
+            _ => match pick(&self.snapshots().await?, name) {
+                // No listing has the departures.
+                Err(_) if name != LATEST => {
+                    Ok(self.repository().await?.resolve(name.as_bytes(), &Default::default()).await?.0)
+                }
+                found => Ok(found?.clone()),
+            },
         }
     }
 }

@@ -3,7 +3,9 @@
 use crate::console::Console;
 use crate::failure::{Failure, Result};
 use crate::layout::Page;
-use crate::pages::{changes, download, drills, files, outage, overview, restore, search, size_chart};
+use crate::pages::{
+    changes, deleted, download, drills, files, outage, overview, restore, search, size_chart,
+};
 use crate::pages::{
     completion, job, job_actions, job_contents, job_form, jobs, snapshots, task, unlock, usage, versions,
 };
@@ -72,6 +74,8 @@ async fn get(console: &Console, route: &str, query: &Query) -> Result<Response> 
         "snapshots" => snapshots::page(console, query).await?,
         "files" => files::page(console, query).await?,
         "search" => search::page(console, query).await?,
+        "deleted" => deleted::page(console, query).await?,
+        "answer" => deleted::confirm(query),
         "usage" => usage::page(console, query).await?,
         "restore" => restore::page(console, query).await?,
         "versions" => versions::page(console, query).await?,
@@ -108,9 +112,10 @@ async fn post(console: &Console, route: &str, form: &Query) -> Result<Link> {
         "cancel-job" => job_actions::cancel(console, form).await,
         "delete-job" => job_actions::delete(console, form).await,
         "accept-gaps" => {
-            job_actions::accept(console, form)?;
+            Box::pin(job_actions::accept(console, form)).await?;
             job::start(console, form).await
         }
+        "answer" => deleted::answer(console, form),
         "setup" => setup::submit(console, form),
         "recover" => setup::recover(console, form),
         "allow-away" => store_form::allow_away(console, form),

@@ -43,10 +43,12 @@ pub const LEVEL_LINEAGE: u32 = 13;
 pub const LEVEL_CONFIRMED_RUNS: u32 = 14;
 /// The catalogue holds the list of machines, operators and trusted CAs, and the findings of the machines' jobs.
 pub const LEVEL_MEMBERS: u32 = 15;
+/// A commit marks the snapshots that its backup has compared, and questions can be answered.
+pub const LEVEL_DEPARTURES: u32 = 16;
 /// The lowest level at which a cluster works, and the oldest release that can run beside this one.
 pub const LEVEL_FLOOR: u32 = LEVEL_MEMBERS;
 /// The highest level that this binary supports.
-pub const FEATURE_LEVEL: u32 = LEVEL_MEMBERS;
+pub const FEATURE_LEVEL: u32 = LEVEL_DEPARTURES;
 
 /// The level of a cluster that has not reached [`LEVEL_FLOOR`].
 #[derive(Debug, thiserror::Error)]

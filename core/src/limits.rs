@@ -613,6 +613,10 @@ pub const SUSPECT_BASELINE_MS: u64 = 30 * 86_400_000;
 pub(crate) const COLLAPSE_FACTOR: u64 = 10;
 /// The least loss to which that applies.
 pub(crate) const COLLAPSE_BYTES_MIN: u64 = 16 << 10;
+/// The symbolic links that are followed in one path, as in Linux.
+pub const SYMLINKS_MAX: usize = 40;
+/// How long a file that has left its job stays by default.
+pub const KEEP_DELETED_MS: u64 = 30 * 86_400_000;
 /// How long retention leaves the snapshots from before a recovery alone.
 pub(crate) const RECOVERY_HOLD_MS: u64 = 30 * 86_400_000;
 
@@ -845,5 +849,5 @@ const _: () = assert!(LIGHT_COMMAND_CHUNKS_MAX < COMMIT_CHUNKS && COMMIT_CHUNKS 
 const _: () = assert!(SESSION_RENEW_MS * 3 < SESSION_LEASE_MS);
 const _: () = assert!(WORKER_PAUSE_MIN_MS < WORKER_PAUSE_MAX_MS);
 
-/// How long a source counts as encrypted or collapsed. Later backups cannot tell that it still is.
+/// How long a source counts as encrypted if no question records that.
 pub const SUSPICION_HOLD_MS: u64 = 3 * 86_400_000;

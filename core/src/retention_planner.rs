@@ -1,7 +1,7 @@
 //! The retention planner, which `forget`, jobs, the console and the leader share. Pure.
 //!
-//! A snapshot leaves only if the rules drop it and nothing [holds](Hold) it. The leader knows only the labels
-//! of snapshots. A client adds what it learns from their paths, and may group them in another way.
+//! A snapshot leaves only if the rules drop it and no safeguard gives a [`Reason`] to keep it. The leader knows
+//! only the labels of snapshots. A client adds what it learns from their paths, and may group them in another way.
 
 use crate::catalogue::JobRecord;
 use crate::catalogue::job_snapshots::{fallback_of, mark_unconfirmed};
@@ -9,55 +9,10 @@ use crate::id::SnapshotId;
 use crate::limits::{RECOVERY_HOLD_MS, SNAPSHOT_TAGS_MAX};
 use crate::retention::lineage::{Lineage, owners, split_by_owner, split_by_stream};
 use crate::retention::{
-    BackupResult, Candidate, Group, Policy, Reason, Verdict, evaluate_with_original_times,
+    Answer, BackupResult, Candidate, Group, Policy, Reason, Verdict, evaluate_with_original_times,
 };
-use crate::units::rfc3339;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Why a snapshot stays, whatever the rules say.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Hold {
-    /// It has data that newer snapshots lack, and that was neither deleted nor given up. A label does not
-    /// tell the path.
-    LastWith(Option<Vec<u8>>),
-    /// It is the last of its job, or the last with a better result than the newer ones.
-    LastOfJob(BackupResult),
-    /// It is from before a recovery, and stays until this time.
-    Recovery(u64),
-    /// It is the last before a collapse or the first after it, and stays until this time.
-    Collapse(u64),
-    /// Its successors would not survive the loss of this failure domain.
-    Stronger(String),
-}
-
-impl Hold {
-    /// The reason in a few words.
-    pub fn describe(&self) -> String {
-        match self {
-            Hold::LastWith(Some(path)) => format!("last to hold {}", String::from_utf8_lossy(path)),
-            Hold::LastWith(None) => "last to hold what a newer one lacks".into(),
-            Hold::LastOfJob(BackupResult::Good) => "last good one of its job".into(),
-            Hold::LastOfJob(_) => "last of its job".into(),
-            Hold::Recovery(_) => "from before a recovery or a clone".into(),
-            Hold::Collapse(_) => "around a collapse of its source".into(),
-            Hold::Stronger(domain) => format!("last to survive the loss of {domain}"),
-        }
-    }
-
-    /// When it ends, if time alone ends it.
-    pub fn end_ms(&self) -> Option<u64> {
-        if let Hold::Recovery(ms) | Hold::Collapse(ms) = self { Some(*ms) } else { None }
-    }
-
-    /// Describes what ends it.
-    pub fn until(&self) -> String {
-        match self {
-            Hold::LastWith(_) => "a newer one does too, or you give that up".into(),
-            Hold::LastOfJob(_) => "the job succeeds again, or it is forgotten by its id".into(),
-            _ => self.end_ms().map_or("a newer one does too".into(), rfc3339),
-        }
-    }
-}
 
 /// What the planner knows of one snapshot.
 #[derive(Clone)]
@@ -70,8 +25,10 @@ pub struct Member {
     pub owner: Option<u64>,
     /// Whether the rules apply to it. Otherwise it stays, and only holds others.
     pub is_selected: bool,
-    /// A hold that only a reader of paths can find.
-    pub hold: Option<Hold>,
+    /// A reason that only a reader of paths can find.
+    pub reason: Option<Reason>,
+    /// Its host and paths, however the rules group it.
+    own_group: Group,
     /// Whether its label had no space for all the snapshots that it needs.
     needs_unknown: bool,
 }
@@ -79,38 +36,49 @@ pub struct Member {
 impl Member {
     /// A selected snapshot without an owner.
     pub fn new(candidate: Candidate, lineage: Lineage) -> Self {
-        Member { candidate, lineage, owner: None, is_selected: true, hold: None, needs_unknown: false }
+        let own_group = candidate.group;
+        Member {
+            candidate,
+            lineage,
+            owner: None,
+            is_selected: true,
+            reason: None,
+            own_group,
+            needs_unknown: false,
+        }
     }
 
-    /// Manual backups have no job, and form one series in each group.
-    fn series(&self) -> (Group, [Option<u64>; 3]) {
-        (self.candidate.group, [self.lineage.job, self.owner, self.lineage.chain])
+    /// Its job on its installation, or else the manual backups of its paths.
+    fn series(&self) -> Result<(u64, Option<u64>), Group> {
+        self.lineage.job.map(|job| (job, self.owner)).ok_or(self.own_group)
+    }
+
+    fn is_backup(&self) -> bool {
+        !self.candidate.partial && self.lineage.departed_from.is_none()
     }
 }
 
 /// The snapshots of a repository, ready to be planned.
 pub struct Planner {
+    /// Newest first.
     members: Vec<Member>,
     /// The last good snapshots that jobs have reported. Only this tells them for earlier releases.
     reported: BTreeSet<SnapshotId>,
 }
 
-/// The decisions for the selected snapshots.
+/// The decisions for the selected snapshots. Departures get none.
 pub struct Plan {
-    /// What the rules say.
+    /// Why each stays, if it does.
     pub verdicts: Vec<Verdict>,
-    /// Why snapshots stay in any case.
-    pub holds: BTreeMap<SnapshotId, Hold>,
     /// The groups of which the rules keep nothing. Only a user who has confirmed it may empty one.
     pub emptied: BTreeSet<Group>,
 }
 
 impl Plan {
-    /// The snapshots that may be forgotten without a question.
+    /// The snapshots that may be forgotten without a confirmation.
     pub fn leaving(&self) -> Vec<SnapshotId> {
-        let stays =
-            |v: &Verdict| v.kept() || self.holds.contains_key(&v.id) || self.emptied.contains(&v.group);
-        self.verdicts.iter().filter(|verdict| !stays(verdict)).map(|verdict| verdict.id).collect()
+        let leaving = self.verdicts.iter().filter(|v| !v.kept() && !self.emptied.contains(&v.group));
+        leaving.map(|verdict| verdict.id).collect()
     }
 }
 
@@ -136,88 +104,116 @@ impl Planner {
             split_by_owner(&mut candidates, &Vec::from_iter(members.iter().map(|one| one.owner)));
         }
         members.iter_mut().zip(candidates).for_each(|(one, candidate)| one.candidate = candidate);
+        members.sort_by_key(|one| Reverse(one.candidate.committed_ms));
         Planner { members, reported: jobs.iter().filter_map(fallback_of).collect() }
     }
 
     /// Applies a policy.
     pub fn plan(&self, policy: &Policy, now_ms: u64) -> Plan {
-        let selected = self.members.iter().filter(|one| one.is_selected).map(|one| one.candidate.clone());
-        let verdicts = evaluate_with_original_times(policy, now_ms, &Vec::from_iter(selected));
-        let mut plan = Plan { emptied: emptied(&verdicts), verdicts, holds: BTreeMap::new() };
-        let last = self.last_of_series();
-        // The first hold on a snapshot is the one that is shown.
-        let known = self.members.iter().filter_map(|one| Some((one.candidate.id, one.hold.clone()?)));
-        for (id, hold) in known.chain(self.needed_by(&last)).chain(self.before_recoveries(now_ms)) {
-            plan.holds.entry(id).or_insert(hold);
+        let selected =
+            self.members.iter().filter(|one| one.is_selected && one.lineage.departed_from.is_none());
+        let selected = Vec::from_iter(selected.map(|one| one.candidate.clone()));
+        let mut verdicts = evaluate_with_original_times(policy, now_ms, &selected);
+        let emptied = emptied(&verdicts);
+        let mut held = BTreeMap::new();
+        let known = self.backups().filter_map(|one| Some((one.candidate.id, one.reason.clone()?)));
+        let all = self.questioned().into_iter().chain(known).chain(self.uncompared());
+        // The first is the one that is shown.
+        all.chain(self.before_recoveries(now_ms))
+            .for_each(|(id, reason)| _ = held.entry(id).or_insert(reason));
+        let last = self.last_of_jobs();
+        for verdict in &mut verdicts {
+            verdict.reasons.extend(held.remove(&verdict.id));
+            if !verdict.kept() && !emptied.contains(&verdict.group) {
+                verdict.reasons.extend(last.get(&verdict.id).copied().map(Reason::LastOfJob));
+            }
         }
-        let leaving = BTreeSet::from_iter(plan.leaving());
-        let of_jobs = last.iter().filter(|(one, _)| one.lineage.job.is_some());
-        let of_jobs = of_jobs.map(|(one, result)| (one.candidate.id, *result));
-        let reported = self.reported.iter().map(|id| (*id, BackupResult::Good));
-        for (id, result) in of_jobs.chain(reported).filter(|(id, _)| leaving.contains(id)) {
-            plan.holds.entry(id).or_insert(Hold::LastOfJob(result));
-        }
-        plan
+        Plan { verdicts, emptied }
     }
 
-    fn complete(&self) -> impl Iterator<Item = &Member> {
-        self.members.iter().filter(|one| !one.candidate.partial)
+    fn backups(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|one| one.is_backup())
     }
 
-    /// The newest snapshot of each series, and each that is better than all newer ones.
-    fn last_of_series(&self) -> Vec<(&Member, BackupResult)> {
-        let mut oldest_first = Vec::from_iter(self.complete());
-        oldest_first.sort_by_key(|one| one.candidate.committed_ms);
+    /// The newest snapshot of each job, and each that is better than all newer ones.
+    fn last_of_jobs(&self) -> BTreeMap<SnapshotId, BackupResult> {
+        let mut last = BTreeMap::from_iter(self.reported.iter().map(|id| (*id, BackupResult::Good)));
         let mut best = BTreeMap::new();
-        let mut last = Vec::new();
-        for one in oldest_first.into_iter().rev() {
+        for one in self.backups().filter(|one| one.lineage.job.is_some()) {
+            let key = (one.candidate.group, one.series());
             let result = one.candidate.worst_result();
-            if best.get(&one.series()).is_none_or(|newer| result < *newer) {
-                best.insert(one.series(), result);
-                last.push((one, result));
+            if best.get(&key).is_none_or(|newer| result < *newer) {
+                best.insert(key, result);
+                last.insert(one.candidate.id, result);
             }
         }
         last
     }
 
-    /// The snapshots with data that the `last` ones lack.
-    fn needed_by(&self, last: &[(&Member, BackupResult)]) -> Vec<(SnapshotId, Hold)> {
-        let mut series = BTreeSet::new();
-        let newest =
-            Vec::from_iter(last.iter().map(|(one, _)| *one).filter(|one| series.insert(one.series())));
-        let times = BTreeSet::from_iter(
-            newest.iter().flat_map(|one| &one.lineage.needs).map(|ms| Lineage::truncate(*ms)),
-        );
-        let unknown =
-            BTreeSet::from_iter(newest.iter().filter(|one| one.needs_unknown).map(|one| one.series()));
-        let is_needed = |one: &&Member| {
-            times.contains(&Lineage::truncate(one.candidate.label_ms)) || unknown.contains(&one.series())
+    /// The snapshots that `holder` needs.
+    fn needed_by<'a>(&'a self, holder: &'a Member) -> impl Iterator<Item = SnapshotId> {
+        let needs = BTreeSet::from_iter(holder.lineage.needs.iter().copied().map(Lineage::truncate));
+        let needs_any = !needs.is_empty() || holder.needs_unknown;
+        let is_needed = move |one: &&Member| {
+            needs.contains(&Lineage::truncate(one.candidate.label_ms))
+                || one.lineage.chain.is_some_and(|chain| needs.contains(&chain))
+                || holder.needs_unknown && one.series() == holder.series()
         };
-        self.complete().filter(is_needed).map(|one| (one.candidate.id, Hold::LastWith(None))).collect()
+        self.backups().take_while(move |_| needs_any).filter(is_needed).map(|one| one.candidate.id)
     }
 
-    fn before_recoveries(&self, now_ms: u64) -> Vec<(SnapshotId, Hold)> {
+    /// The snapshots that questions hold. One that was dropped holds them until its departure expires.
+    fn questioned(&self) -> Vec<(SnapshotId, Reason)> {
+        let mut held = Vec::new();
+        for one in &self.members {
+            let answer = one.lineage.answer.map(|(answer, _)| answer);
+            if let Some(question) = one.lineage.question
+                && answer != Some(Answer::Returned)
+            {
+                let reason = Reason::Question { departure: one.candidate.id, question, answer };
+                held.extend(self.needed_by(one).map(|id| (id, reason.clone())));
+            }
+        }
+        held
+    }
+
+    /// The ends of chains that later backups have not compared, and what any such end needs. A job with the paths of
+    /// a manual backup may displace that, but does not compare it.
+    fn uncompared(&self) -> Vec<(SnapshotId, Reason)> {
+        let mut newest = BTreeMap::new();
+        let mut chains = BTreeSet::new();
+        let mut held = Vec::new();
+        for one in self.backups() {
+            let Candidate { id, committed_ms, .. } = one.candidate;
+            newest.entry(Err(one.own_group)).or_insert(committed_ms);
+            let is_displaced = committed_ms < *newest.entry(one.series()).or_insert(committed_ms);
+            if chains.insert((one.series(), one.lineage.chain)) && !one.lineage.is_compared {
+                held.extend(self.needed_by(one).map(|id| (id, Reason::LastWith(None))));
+                held.extend(is_displaced.then_some((id, Reason::Uncompared)));
+            }
+        }
+        held
+    }
+
+    fn before_recoveries(&self, now_ms: u64) -> Vec<(SnapshotId, Reason)> {
         let mut recovered = BTreeMap::<Group, u64>::new();
-        for one in self.complete() {
+        for one in self.backups() {
             let last_ms = recovered.entry(one.candidate.group).or_default();
             *last_ms = one.lineage.recovered_ms.max(*last_ms);
         }
         let hold = |Member { candidate, .. }: &Member| {
             let recovered_ms = recovered[&candidate.group];
-            let end_ms = recovered_ms.saturating_add(RECOVERY_HOLD_MS);
-            let is_held = candidate.committed_ms < recovered_ms && now_ms < end_ms;
-            is_held.then_some((candidate.id, Hold::Recovery(end_ms)))
+            let until_ms = recovered_ms.saturating_add(RECOVERY_HOLD_MS);
+            let is_held = candidate.committed_ms < recovered_ms && now_ms < until_ms;
+            is_held.then_some((candidate.id, Reason::Recovery { until_ms }))
         };
-        self.complete().filter_map(hold).collect()
+        self.backups().filter_map(hold).collect()
     }
 }
 
 /// A snapshot that happens to be locked, verified or suspect must not hide a mistyped tag.
 fn emptied(verdicts: &[Verdict]) -> BTreeSet<Group> {
-    let is_rule = |reason: &Reason| {
-        !matches!(reason, Reason::Locked { .. } | Reason::LastVerified | Reason::Suspect { .. })
-    };
-    let by_rule = verdicts.iter().filter(|v| !v.partial && v.reasons.iter().any(is_rule));
+    let by_rule = verdicts.iter().filter(|v| !v.partial && v.reasons.iter().any(Reason::is_rule));
     let by_rule = BTreeSet::from_iter(by_rule.map(|v| v.group));
     let leaving = verdicts.iter().filter(|v| !v.partial && !v.kept()).map(|v| v.group);
     leaving.filter(|group| !by_rule.contains(group)).collect()
@@ -226,38 +222,35 @@ fn emptied(verdicts: &[Verdict]) -> BTreeSet<Group> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::retention::{TagHash, UNCONFIRMED};
+    use crate::retention::{Question, TagHash, UNCONFIRMED};
     use crate::units::DAY_MS;
 
     fn by(job: u64) -> Lineage {
         Lineage { installation: Some(1), job: Some(job), ..Lineage::default() }
     }
 
-    /// Takes the tags of a snapshot a day, and returns the holds under `last=1` by day.
-    fn holds(days: &[Vec<TagHash>], today: u64) -> Vec<(u8, Hold)> {
-        let candidate = |(day, tags): (u8, &Vec<TagHash>)| Candidate {
-            id: SnapshotId([day; 32]),
-            group: [0; 16],
-            committed_ms: u64::from(day) * DAY_MS,
-            utc_offset_min: None,
-            label_ms: u64::from(day) * DAY_MS,
-            bytes: 9,
-            tags: tags.clone(),
-            partial: false,
-            verified: false,
-            locked_until_ms: None,
-        };
-        let planner = Planner::of_labels((0..).zip(days).map(candidate).collect(), &[]);
-        let plan = planner.plan(&"last=1".parse().unwrap(), today * DAY_MS);
-        plan.holds.into_iter().map(|(id, hold)| (id.0[0], hold)).collect()
+    /// A backup of job 7 that starts a chain.
+    fn chain(chain: u64, is_compared: bool) -> Lineage {
+        Lineage { chain: Some(chain), is_compared, ..by(7) }
+    }
+
+    /// Takes the tags of a snapshot a day, and returns what safeguards keep under `last=1`, by day.
+    fn holds(days: &[Vec<TagHash>], today: u64) -> Vec<(u8, Reason)> {
+        let candidates = (0..).zip(days).map(|(day, tags)| Candidate::nightly(day, tags.clone()));
+        let plan =
+            Planner::of_labels(candidates.collect(), &[]).plan(&"last=1".parse().unwrap(), today * DAY_MS);
+        let all =
+            plan.verdicts.into_iter().rev().filter_map(|mut one| Some((one.id.0[0], one.reasons.pop()?)));
+        all.filter(|(_, reason)| !reason.is_rule()).collect()
     }
 
     #[test]
-    fn gaps_and_recoveries_hold_snapshots() {
+    fn gaps_of_earlier_releases_and_recoveries_hold_snapshots() {
         let last = Lineage { needs: vec![2 * DAY_MS], recovered_ms: DAY_MS, ..by(7) };
         let days = [by(7), by(7), by(7), by(7), last].map(|made| made.tags().collect());
-        assert_eq!(holds(&days, 30), [(0, Hold::Recovery(31 * DAY_MS)), (2, Hold::LastWith(None))]);
-        assert_eq!(holds(&days, 31), [(2, Hold::LastWith(None))]);
+        let recovery = Reason::Recovery { until_ms: 31 * DAY_MS };
+        assert_eq!(holds(&days, 30), [(0, recovery), (2, Reason::LastWith(None))]);
+        assert_eq!(holds(&days, 31), [(2, Reason::LastWith(None))]);
     }
 
     #[test]
@@ -265,16 +258,39 @@ mod tests {
         let mut days = [by(7), by(7), by(7), by(7), by(8)].map(|made| Vec::from_iter(made.tags()));
         days[2].push(UNCONFIRMED);
         days[3].push(UNCONFIRMED);
-        let expected = [(1, Hold::LastOfJob(BackupResult::Good)), (3, Hold::LastOfJob(BackupResult::Failed))];
+        let expected =
+            [(1, Reason::LastOfJob(BackupResult::Good)), (3, Reason::LastOfJob(BackupResult::Failed))];
         assert_eq!(holds(&days, 9), expected);
     }
 
     #[test]
-    fn a_new_chain_holds_the_end_of_the_old_one_and_what_that_needs() {
+    fn a_snapshot_stays_with_what_it_needs_until_it_is_compared() {
         let end = Lineage { needs: vec![DAY_MS], ..by(7) };
-        let new = || Lineage { chain: Some(1), ..by(7) };
-        let days = [by(7), by(7), by(7), end, new(), new()].map(|made| made.tags().collect());
-        assert_eq!(holds(&days, 9), [(1, Hold::LastWith(None)), (3, Hold::LastOfJob(BackupResult::Good))]);
+        let days = [by(7), by(7), by(7), end, chain(41, true), chain(42, false), chain(43, false)];
+        let expected = [(1, Reason::LastWith(None)), (3, Reason::Uncompared), (5, Reason::Uncompared)];
+        assert_eq!(holds(&days.map(|made| made.tags().collect()), 9), expected);
+    }
+
+    #[test]
+    fn a_job_does_not_displace_the_last_manual_backup_of_its_paths() {
+        let manual = |id, is_compared| Lineage { job: None, ..chain(id, is_compared) };
+        let days = [manual(41, true), manual(42, false), chain(43, false)];
+        assert_eq!(holds(&days.map(|made| made.tags().collect()), 9), [(1, Reason::Uncompared)]);
+    }
+
+    #[test]
+    fn a_question_holds_its_snapshot_until_its_files_return() {
+        let question = Question::Encrypted;
+        for answer in [None, Some(Answer::Accepted), Some(Answer::Dropped), Some(Answer::Returned)] {
+            let mut asks =
+                Lineage { departed_from: Some(7), question: Some(question), needs: vec![41], ..by(7) };
+            asks.answer = answer.map(|answer| (answer, DAY_MS));
+            let days =
+                [chain(41, true), asks, chain(42, true), chain(43, false)].map(|made| made.tags().collect());
+            let reason = Reason::Question { departure: SnapshotId([1; 32]), question, answer };
+            let expected = if answer == Some(Answer::Returned) { vec![] } else { vec![(0, reason)] };
+            assert_eq!(holds(&days, 900), expected);
+        }
     }
 
     #[test]

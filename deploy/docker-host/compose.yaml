@@ -1,5 +1,5 @@
 # One container that backs up this host's volumes, runs the jobs and serves the console.
-# docs/recipes/docker.md leads from here to the first backup.
+# "A Docker host" in docs/recipes/server.md leads from here to the first backup.
 
 name: farshore
 

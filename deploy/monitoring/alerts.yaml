@@ -273,7 +273,7 @@ groups:
           severity: critical
         annotations:
           summary: "SOURCE_ENCRYPTED in the Farshore cluster"
-          description: "Within the last three days, a job found much of its source replaced by files that look encrypted. Check the source, and follow docs/one-machine/ransomware.md if the change is not yours. Run: farshore status --state SOURCE_ENCRYPTED"
+          description: "A backup found much of its source replaced by files that look encrypted. The snapshot before it stays until you answer, or the files return. Check the source, and follow docs/one-machine/ransomware.md if the change is not yours. Run: farshore status --state SOURCE_ENCRYPTED"
       - alert: FarshoreTimerSilent
         expr: "max by (job) (farshore_health{code=\"TIMER_SILENT\"}) > 0"
         for: 15m
@@ -353,7 +353,7 @@ groups:
           severity: warning
         annotations:
           summary: "SOURCE_COLLAPSED in the Farshore cluster"
-          description: "Within the last three days, a job saved less than half as much as in its run before. Retention keeps that earlier snapshot for 30 days. Look for deleted files, a missing disk or a dump that ended early. Run: farshore status --state SOURCE_COLLAPSED"
+          description: "A backup saved less than half as much as the one before it, which stays until you answer, or the files return. Look for deleted files, a missing disk or a dump that ended early. Run: farshore status --state SOURCE_COLLAPSED"
       - alert: FarshoreMachineUnconfirmed
         expr: "max by (job) (farshore_health{code=\"MACHINE_UNCONFIRMED\"}) > 0"
         for: 15m

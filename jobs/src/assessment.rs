@@ -1,6 +1,7 @@
 //! Joins the cluster's health and this machine's jobs into one verdict, for `status`, `doctor` and the console.
 
 use crate::agent::shared::invalid_config;
+use crate::agent::state::RunResult;
 use crate::args::Global;
 use crate::exit::Exit;
 use crate::file::JobsFile;
@@ -12,6 +13,7 @@ use farshore_client::Client;
 use farshore_client::client::fleet::Fleet;
 use farshore_client::transport::jobs::KnownJob;
 use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_core::retention::Departure;
 use farshore_sdk::files::shell_word;
 use farshore_sdk::health::fleet::{NO_BACKUP, without_backup};
 use farshore_sdk::health::groups::grouped;
@@ -28,6 +30,8 @@ pub struct Assessment {
     pub findings: Vec<Finding>,
     /// When the repository's newest snapshot was saved.
     pub last_backup_ms: Result<Option<u64>, Exit>,
+    /// The files that have left the repository's jobs.
+    pub departures: Vec<Departure>,
     pub own_jobs: Vec<JobView>,
     pub timer_called_ms: Option<u64>,
     /// All jobs that the cluster has heard of, as far as this client may list them.
@@ -60,9 +64,16 @@ impl Assessment {
         let known_jobs = listed.clone().map(|(jobs, _)| jobs);
         let file = JobsFile::read(None);
         let own_jobs = file.as_ref().map(|file| JobView::of_cluster(file, global)).unwrap_or_default();
-        let own = file
+        let mut own = file
             .as_ref()
             .map_or_else(|error| vec![invalid_config(error)], |file| view::findings(file, &own_jobs));
+        // A question may have got its answer elsewhere.
+        let answered = Vec::from_iter(
+            all.departures.iter().filter(|one| one.answer.is_some()).map(|one| one.id.short()),
+        );
+        own.retain(|found| !answered.contains(&found.instance));
+        let asked = Vec::from_iter(own_jobs.iter().flat_map(|job| &job.questions).map(|one| one.short_id()));
+        own.extend(all.questions.iter().filter(|found| !asked.contains(&found.instance)).cloned());
         let mut findings =
             merge(all.of_cluster.clone(), known_jobs.as_deref().unwrap_or_default(), &own_jobs, own);
         findings.extend(undelivered_by_cluster(global).into_iter().chain(all.of_machine.clone()));
@@ -100,6 +111,7 @@ impl Assessment {
             verdict,
             findings,
             last_backup_ms: all.last_backup_ms,
+            departures: all.departures,
             own_jobs,
             timer_called_ms,
             known_jobs,
@@ -169,13 +181,14 @@ fn merge(
 ) -> Vec<Finding> {
     for job in own_jobs {
         let ours = Subject::job(&job.name, &job.repository);
-        let is_described = |found: &Finding| {
+        let was_incomplete = job.last_run.as_ref().is_some_and(|run| run.result == RunResult::Incomplete);
+        let is_described = |found: &Finding| match found.code {
+            Code::JobIncomplete if was_incomplete => true,
+            Code::JobFailed | Code::JobIncomplete | Code::RpoMissed | Code::DrillFailed => {
+                job.findings.iter().any(|own| own.code == found.code)
+            }
             // The cluster has the other codes only from this machine, which may know better by now.
-            !matches!(found.code, Code::JobFailed | Code::JobIncomplete | Code::RpoMissed | Code::DrillFailed)
-                || job.findings.iter().any(|own| {
-                    own.code == found.code
-                        || (own.code, found.code) == (Code::SourceCollapsed, Code::JobIncomplete)
-                })
+            _ => true,
         };
         all.retain(|found| !job.is_subject_of(found) || !is_described(found));
         // Another machine may have run a job that it shares.

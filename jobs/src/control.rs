@@ -1,12 +1,12 @@
-//! Pauses, resumes, cancels and removes a job, and takes the user's decisions on its incomplete paths.
+//! Pauses, resumes, cancels and removes a job, and accepts its incomplete paths.
 
 use crate::agent;
 use crate::agent::config::{ConfigFile, Job};
 use crate::agent::lease::{cluster_name, send_report};
-use crate::agent::state::{Hold, Kind, Memory, Request, Run};
+use crate::agent::state::{Hold, Memory, Request};
 use crate::args::{BackupFlags, Global, JobArgs};
 use crate::edit::{self, ACCEPT};
-use crate::exit::{self, Exit};
+use crate::exit::Exit;
 use crate::file::{JobsFile, path_text};
 use crate::input::paths;
 use crate::install::local::sheet;
@@ -16,7 +16,6 @@ use crate::{environment, timer};
 use farshore_core::catalogue::JobReport;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::os;
-use farshore_sdk::local_cluster;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -118,18 +117,15 @@ pub async fn cancel(config: &ConfigFile, job: &Job) -> Result<bool, Exit> {
     Ok(true)
 }
 
-/// Adds paths to a job's `--accept`, by default those that made its last backup incomplete. Returns them.
-pub fn accept(file: &mut JobsFile, job: &Job, given: &[PathBuf]) -> Result<Vec<String>, Exit> {
+/// Adds paths to a job's `--accept`, by default those that its last backup found unreadable or changing. Returns them.
+pub(crate) fn accept(file: &mut JobsFile, job: &Job, given: &[PathBuf]) -> Result<Vec<String>, Exit> {
     let stored = |path: &PathBuf| path_text(&os::from_bytes(&paths::in_snapshot(path.as_os_str())?));
     let mut new: Vec<String> = given.iter().map(stored).collect::<Result<_, _>>()?;
     if given.is_empty() {
         new.extend(file.config.state_of(job).results().gaps.paths().cloned());
     }
     if new.is_empty() {
-        return Err(Exit::failure(format!(
-            "the last backup of job {} met no unreadable or changing path",
-            job.name
-        )));
+        return Ok(new);
     }
     let mut all = ACCEPT.values(&job.flags);
     let patterns =
@@ -143,34 +139,6 @@ pub fn accept(file: &mut JobsFile, job: &Job, given: &[PathBuf]) -> Result<Vec<S
     )?;
     file.write(&document).and_then(|()| announce(&file.config))?;
     Ok(new)
-}
-
-/// Gives up what a job had, and its last run has left out. Returns those paths.
-pub fn drop_left_out(config: &ConfigFile, job: &Job) -> Result<Vec<String>, Exit> {
-    let state = config.state_of(job);
-    let paths = state.results().gaps.left_out();
-    let last = state.run_records().runs().find(|run| run.kind == Kind::Backup && run.snapshot_id.is_some());
-    let name = &job.name;
-    match last {
-        _ if paths.is_empty() => {
-            let has_accepted = !ACCEPT.values(&job.flags).is_empty();
-            let rest = if has_accepted {
-                ", except perhaps accepted paths; to give those up, exclude them"
-            } else {
-                ""
-            };
-            Err(Exit::failure(format!(
-                "the last backup of job {name} has left out nothing that the job had{rest}"
-            )))
-        }
-        // The paths are those of the last run that has succeeded.
-        Some(Run { snapshot_id: Some(id), exit_code: Some(exit::OK), .. }) => {
-            state.give_up(&id).map(|()| paths)
-        }
-        _ => Err(Exit::failure(format!(
-            "the last run of job {name} has not succeeded; do this after one that has"
-        ))),
-    }
 }
 
 /// The pattern for a path. Bytes that were not UTF-8 are known only as U+FFFD.
@@ -196,7 +164,6 @@ pub async fn remove(file: &mut JobsFile, name: &str, global: &Global) -> Result<
     notes.warnings.extend(environment::remove(file, &job).err().map(|exit| exit.message));
     let global = file.config.global(global, &job);
     let name = cluster_name(&job, &global);
-    local_cluster::note_cause(global.profile(), global.repo.as_deref(), &name, &job.name, None);
     if let Err(exit) = send_report(&global, &job, JobReport::Gone).await {
         notes.warnings.push(format!(
             "the cluster was not told ({}); if its status still lists the job, run `farshore agent forget {name}`",

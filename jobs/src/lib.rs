@@ -16,6 +16,7 @@ mod succession;
 
 pub mod preview;
 
+pub mod answers;
 pub mod control;
 
 pub mod record;

@@ -132,16 +132,18 @@ async fn check_retention(job: &Job, global: &Global, notes: &mut Notes) {
         let access = profile::open_any_key(global).await?;
         let Ok(repository) = access.whole() else {
             return Ok(Some(
-                "a put-only key cannot remove snapshots, so --keep-… fails every run; use --keep-last 0 and forget --set-policy instead",
+                "a put-only key cannot remove snapshots, so --keep-… fails every run; use --keep-last 0 and forget --set-policy instead".into(),
             ));
         };
         notes.has_policy = repository.settings().await?.0.retention.is_some();
-        Ok::<_, Exit>(notes.has_policy.then_some(
-            "the retention policy also removes snapshots that this job would keep; see farshore forget --show-policy",
-        ))
+        Ok::<_, Exit>(if notes.has_policy {
+            Some("the retention policy also removes snapshots that this job would keep; see farshore forget --show-policy".into())
+        } else {
+            succession::describe_unreached(&repository.snapshot_index().await?, job)
+        })
     };
     match checked.await {
-        Ok(warning) => notes.warnings.extend(warning.filter(|_| !job.keep.is_empty()).map(String::from)),
+        Ok(warning) => notes.warnings.extend(if job.keep.is_empty() { None } else { warning }),
         Err(exit) => tracing::info!(error = %exit.message, "cannot read the retention policy"),
     }
 }

@@ -1,17 +1,15 @@
-//! Relates a new or changed job to the snapshots that the repository has of it: which id it may take, and what
-//! its new rules add and drop.
+//! Relates a new or changed job to the snapshots that the repository has of it: which id it may take, what its
+//! new rules add, and which snapshots its retention does not reach.
 
 use crate::agent::config::{ConfigFile, Job};
 use crate::agent::lease;
 use crate::args::{BackupArgs, Global};
 use crate::exit::Exit;
-use crate::input::{backup_options, profile};
+use crate::input::profile;
 use crate::output::terminal::display_path;
 use crate::output::text::count;
 use crate::preview;
-use farshore_client::backup::Rules;
-use farshore_client::drops::{Dropped, dropped_by, stricter_rules};
-use farshore_client::files::RealSource;
+use farshore_client::builders::Portion;
 use farshore_client::snapshot_index::{Saved, SnapshotIndex, machine_of};
 use farshore_core::os;
 use farshore_core::units::Bytes;
@@ -41,10 +39,9 @@ pub(crate) async fn ids_of_others(config: &ConfigFile, job: &Job, global: &Globa
     last.filter(|one| !one.is_of_job_with(&paths)).filter_map(|one| one.job().map(String::from)).collect()
 }
 
-/// Says what a job starts to save, and what it now leaves out of its last snapshot.
+/// Says what a job starts to save, and which rules of inclusion it has lost.
 pub(crate) async fn describe_change(old: Option<&Job>, job: &Job, global: &Global) -> Vec<String> {
     let mut notes = Vec::new();
-    let mut loses_exception = false;
     if let Some(old) = old
         && let Some((was, now)) = old.backup().zip(job.backup())
     {
@@ -62,28 +59,6 @@ pub(crate) async fn describe_change(old: Option<&Job>, job: &Job, global: &Globa
         }
         let lost = missing(inclusions(&was), &inclusions(&now));
         notes.extend((!lost.is_empty()).then(|| format!("The job no longer has: {}", lost.join(", "))));
-        loses_exception = lost.iter().any(|rule| is_exception(rule));
-    }
-    let rules_of = |job: &Job| Some(backup_options::options(&job.backup()?, true, global).ok()?.rules);
-    let stricter = |rules| {
-        let earlier = if loses_exception { None } else { old.and_then(rules_of) };
-        stricter_rules(&earlier.unwrap_or_default(), rules)
-    };
-    if old.is_none_or(|old| old.flags != job.flags)
-        && job.dump_command().is_empty()
-        && let Some(rules) = rules_of(job).map(stricter).filter(|rules| *rules != Rules::default())
-    {
-        match Box::pin(dropped(job, &rules, global)).await {
-            Ok(dropped) => notes.extend(describe_paths(
-                "The job no longer saves these. They stay only until their snapshots expire:",
-                &dropped,
-            )),
-            Err(exit) if old.is_some() => notes.push(format!(
-                "The job gives up whatever its new rules leave out. That cannot be listed: {}",
-                exit.message
-            )),
-            Err(_) => {}
-        }
     }
     notes
 }
@@ -150,7 +125,7 @@ fn missing(mut rules: Vec<String>, from: &[String]) -> Vec<String> {
 }
 
 /// What the old rules would leave out of the job's paths, and the new ones do not. Largest first.
-async fn added(old: &Job, job: &Job, global: &Global) -> Result<Vec<Dropped>, Exit> {
+async fn added(old: &Job, job: &Job, global: &Global) -> Result<Vec<Portion>, Exit> {
     let mut added = preview::of(&Job { paths: job.paths.clone(), ..old.clone() }, global).await?.omitted;
     let omitted = preview::of(job, global).await?.omitted;
     let omitted = BTreeSet::from_iter(omitted.iter().map(|one| os::local_path(&one.path).into_owned()));
@@ -159,27 +134,21 @@ async fn added(old: &Job, job: &Job, global: &Global) -> Result<Vec<Dropped>, Ex
     Ok(added)
 }
 
-fn last_snapshot<'a>(index: &'a SnapshotIndex, job: &Job) -> Option<&'a Saved> {
-    let machine = lease::host(job);
-    index
-        .heads()
-        .into_iter()
-        .find(|one| one.machine == machine_of(&machine) && one.job() == Some(job.id().as_str()))
+/// Says so if the job's machine has imported or manual snapshots of its paths, which its rules do not reach.
+pub(crate) fn describe_unreached(index: &SnapshotIndex, job: &Job) -> Option<String> {
+    let is_own = |path: &Vec<u8>| job.paths.iter().any(|own| *os::stored_path(own) == **path);
+    let is_unreached = |one: &&Saved| one.job().is_none() && one.snapshot.info.paths.iter().any(is_own);
+    let all =
+        Vec::from_iter(index.of_machine(machine_of(&lease::host(job))).into_iter().filter(is_unreached));
+    // Any rule would keep a single one.
+    (all.len() > 1).then(|| {
+        let others = count(all.len() as u64, "other snapshot");
+        format!("the job's retention does not reach {others} of its paths, imported or made by hand; see farshore forget")
+    })
 }
 
-async fn dropped(job: &Job, rules: &Rules, global: &Global) -> Result<Vec<Dropped>, Exit> {
-    let access = profile::open_any_key(global).await?;
-    let repository = access.whole()?;
-    let index = repository.snapshot_index().await?;
-    let Some(Saved { snapshot, .. }) = last_snapshot(&index, job) else { return Ok(Vec::new()) };
-    let mut paths = snapshot.info.paths.clone();
-    paths.extend(job.paths.iter().map(|path| os::stored_path(path).to_vec()));
-    let source = RealSource::new(repository.client().host().compute.clone());
-    Ok(dropped_by(repository, snapshot, &paths, rules, &source).await?)
-}
-
-fn describe_paths(title: &str, all: &[Dropped]) -> Option<String> {
-    let line = |one: &Dropped| match one.files {
+fn describe_paths(title: &str, all: &[Portion]) -> Option<String> {
+    let line = |one: &Portion| match one.files {
         0 => format!("\n  {}", display_path(&one.path)),
         files => format!("\n  {} ({}, {})", display_path(&one.path), count(files, "file"), Bytes(one.bytes)),
     };

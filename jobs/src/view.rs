@@ -4,7 +4,7 @@ use crate::agent::config::{ConfigFile, Job};
 use crate::agent::due::Due;
 use crate::agent::lease::{cluster_name, full_name};
 use crate::agent::shared::{is_shared, subject, undelivered_by};
-use crate::agent::state::{self, Heartbeat, Kind, Run};
+use crate::agent::state::{self, Asked, Heartbeat, Kind, Largest, Run};
 use crate::args::Global;
 use crate::file::JobsFile;
 use crate::input::profile::read_profile;
@@ -70,6 +70,10 @@ pub struct JobView {
     /// What needs attention.
     #[serde(skip)]
     pub findings: Vec<Finding>,
+    #[serde(skip)]
+    pub questions: Vec<Asked>,
+    #[serde(skip)]
+    pub departures: Vec<Largest>,
 }
 
 impl JobView {
@@ -132,6 +136,8 @@ impl JobView {
             is_requested,
             source: describe_source(job),
             findings,
+            questions: config.state_of(job).open_questions(&results),
+            departures: results.departures,
         }
     }
 

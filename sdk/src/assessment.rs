@@ -3,7 +3,7 @@
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::health::report::{Report, with_listing};
-use crate::health::{Code, Finding, Health, Severity, Verdict};
+use crate::health::{Code, Finding, Health, Severity, Verdict, fleet::machine_subject, questions};
 use crate::text::span;
 use crate::{home, local_cluster, on_demand};
 use farshore_client::Client;
@@ -12,6 +12,7 @@ use farshore_client::client::last_good::GoodBackups;
 use farshore_client::transport::jobs::KnownJob;
 use farshore_core::catalogue::JobSaved;
 use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_core::retention::Departure;
 use farshore_core::units::DAY_MS;
 use farshore_proto::wire::LastBackup;
 use std::path::Path;
@@ -29,6 +30,10 @@ pub struct Assessment {
     pub of_cluster: Vec<Finding>,
     /// What only the machine of a cluster can find.
     pub of_machine: Vec<Finding>,
+    /// The repository's questions that have no answer.
+    pub questions: Vec<Finding>,
+    /// The files that have left the repository's jobs, as far as this client may list them.
+    pub departures: Vec<Departure>,
     /// All jobs and last backups that the cluster has heard of, as far as this client may list them.
     pub listed: Result<(Vec<KnownJob>, Vec<LastBackup>)>,
     /// When the repository's newest snapshot was saved that has not failed and can be read.
@@ -72,10 +77,11 @@ impl Assessment {
         let of_machine =
             local_cluster::dir(profile).map(|dir| inspect(&dir, profile, &report)).unwrap_or_default();
         // Without a quorum this call would wait for a leader, and delay the report that there is none.
+        let mut departures = Vec::new();
         let last = match report.status().stale {
             true if report.is_plain => Err(Error::unavailable("too few stores work")),
             true => Err(Error::unavailable("there is no quorum")),
-            false => last_backup(client, repository, &report, &mut listed).await,
+            false => last_backup(client, repository, &report, &mut listed, &mut departures).await,
         };
         if let Ok(Some(saved)) = &last
             && let Some(found) = of_cluster.iter_mut().find(|found| found.code == Code::DataUnreadable)
@@ -83,7 +89,14 @@ impl Assessment {
             found.text += &format!("; the newest snapshot that can be read is {}", saved.snapshot.short());
         }
         let last_backup_ms = last.map(|last| last.map(|saved| saved.at_ms));
-        (Assessment { report, of_cluster, of_machine, listed, last_backup_ms }, fleet)
+        let name = repository.unwrap_or_default();
+        let of_label = |one| questions::of_label(one, name, &fleet.jobs, report.machine());
+        let questions = Vec::from_iter(departures.iter().filter_map(of_label));
+        // The cluster says the same without the id.
+        let is_asked = |found: &Finding| questions.iter().any(|asked| asked.code == found.code);
+        of_cluster.retain(|found| found.subject != machine_subject(name) || !is_asked(found));
+        questions::add_cost(&mut of_cluster, &departures);
+        (Assessment { report, of_cluster, of_machine, questions, departures, listed, last_backup_ms }, fleet)
     }
 
     /// The verdict, given all `findings`. If the repository `needs_backup`, the data of others is not enough.
@@ -127,10 +140,12 @@ async fn last_backup(
     repository: Option<&str>,
     report: &Report,
     listed: &mut Result<(Vec<KnownJob>, Vec<LastBackup>)>,
+    departures: &mut Vec<Departure>,
 ) -> Result<Option<JobSaved>> {
     let name = home::require_repository(repository)?;
     let load = async { Ok(GoodBackups::load(client, client.find_repository(name).await?.id()).await?) };
     let all = load.await;
+    departures.extend(all.iter().flat_map(|all| all.departures.clone()));
     let deadline = Instant::now() + PROBES_TIMEOUT;
     let late = |_| Error::unavailable("the search for readable snapshots has timed out");
     if may_hide_damage(report)

@@ -156,7 +156,7 @@ impl Connector {
         let all = Assessment::load(&client, Some(&self.profile), self.repository.as_deref()).await?;
         match all.last_backup_ms {
             Err(missing) if missing.kind() == ErrorKind::RepositoryMissing => Err(missing),
-            _ => Ok(all.judge([&all.of_cluster[..], &all.of_machine].concat(), true)),
+            _ => Ok(all.judge([&all.of_cluster[..], &all.of_machine, &all.questions].concat(), true)),
         }
     }
 

@@ -4,17 +4,20 @@ use crate::args::{FindArgs, Global};
 use crate::exit::{self, Exit};
 use crate::input::filter::filter_with_default_host;
 use crate::input::{patterns, profile};
+use crate::output::departure::{DepartureJson, kept_until};
 use crate::output::entry::EntryJson;
 use crate::output::entry::entry_text;
 use crate::output::json::{self, Id};
 use crate::output::{stdout, zone};
 use farshore_client::Error;
 use farshore_client::bucket::ObjectUrl;
+use farshore_client::deleted::DeletedFiles;
 use farshore_client::find::Wanted;
 use farshore_client::list::{ListedEntry, pick};
 use farshore_client::pattern::Case;
 use farshore_client::pattern::LOCAL_CASE;
 use farshore_client::select::Select;
+use farshore_client::snapshot_index::source_of;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -32,7 +35,16 @@ pub async fn run(args: FindArgs, global: &Global) -> Result<u8, Exit> {
         since_ms: time("--oldest", args.oldest.as_deref())?,
         until_ms: time("--newest", args.newest.as_deref())?,
     };
-    let all = repository.snapshots(&filter_with_default_host(args.filter, &args.snapshot)?).await?;
+    let filter = filter_with_default_host(args.filter.clone(), &args.snapshot)?;
+    if args.deleted {
+        let mut found = repository.find_deleted(wanted, &filter).await?;
+        if args.reverse {
+            found.reverse();
+        }
+        print_deleted(&found, &args, global);
+        return Ok(exit::OK);
+    }
+    let all = repository.snapshots(&filter).await?;
     let mut chosen = Vec::new();
     for name in &args.snapshot {
         chosen.push(pick(&all, name)?.id);
@@ -76,6 +88,7 @@ pub async fn run(args: FindArgs, global: &Global) -> Result<u8, Exit> {
                 hits: found.len(),
                 snapshot: Id::new(snapshot.id),
                 matches: found,
+                deleted: None,
             });
         } else if !first {
             println!();
@@ -93,6 +106,24 @@ pub async fn run(args: FindArgs, global: &Global) -> Result<u8, Exit> {
     }
 }
 
+fn print_deleted(found: &[DeletedFiles], args: &FindArgs, global: &Global) {
+    if global.json {
+        return json::print(&Vec::from_iter(found.iter().map(SnapshotMatches::from)));
+    }
+    for DeletedFiles { departure, snapshot, entries } in found {
+        let heading = format!("Left {} at {}", source_of(&snapshot.info), zone::time(departure.left_ms));
+        stdout::write(format_args!(
+            "{heading}; in snapshot {}, kept {}:\n",
+            departure.id.short(),
+            kept_until(departure)
+        ));
+        for entry in entries {
+            stdout::write(entry_text(entry, &args.format) + "\n");
+        }
+        stdout::write("\n");
+    }
+}
+
 /// The matches in one snapshot.
 #[derive(Serialize, JsonSchema)]
 struct SnapshotMatches {
@@ -102,6 +133,21 @@ struct SnapshotMatches {
     snapshot: Id,
     /// The matching entries.
     matches: Vec<EntryJson>,
+    /// Only with --deleted: when the files left, and how long they stay.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(default)]
+    deleted: Option<DepartureJson>,
+}
+
+impl From<&DeletedFiles> for SnapshotMatches {
+    fn from(DeletedFiles { departure, entries, .. }: &DeletedFiles) -> Self {
+        SnapshotMatches {
+            hits: entries.len(),
+            snapshot: Id::new(departure.id),
+            matches: entries.iter().map(EntryJson::from).collect(),
+            deleted: Some(departure.into()),
+        }
+    }
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use farshore_client::{Repository, Snapshot, SnapshotId};
 pub async fn run(command: RepairCommand, global: &Global) -> Result<u8, Exit> {
     let RepairCommand::Snapshots { read_data, originals } = command;
     let repository = profile::open(global).await?;
-    let (mut snapshots, options) = rewriting::select(&repository, originals).await?;
+    let (mut snapshots, options) = rewriting::select(&repository, originals, global).await?;
     print_info(global, "checking the repository");
     let checking = check::Options { read: if read_data { Subset::All } else { Subset::Nothing } };
     let report = interruptible(repository.check(checking, &Silent)).await?;

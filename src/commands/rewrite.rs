@@ -25,8 +25,10 @@ pub async fn run(args: RewriteArgs, global: &Global) -> Result<u8, Exit> {
     }
     let repository = profile::open(global).await?;
     let is_named = !args.originals.snapshots.is_empty();
-    let (snapshots, mut options) = rewriting::select(&repository, args.originals).await?;
+    let (mut snapshots, mut options) = rewriting::select(&repository, args.originals, global).await?;
     if let Some(time_ms) = time_ms {
+        // An earlier time would end the days for which deleted files stay.
+        snapshots.retain(|one| !one.info.is_departure());
         check_time(&repository, time_ms, if is_named { &[] } else { &snapshots }).await?;
     }
     (options.exclude, options.larger_than) = (exclude, larger_than.map(|bytes| bytes.0));

@@ -38,7 +38,7 @@ pub async fn run(args: SnapshotsArgs, global: &Global) -> Result<u8, Exit> {
     {
         terminal::warn(global, &notice);
     }
-    let Listing { snapshots: mut rows, unreadable } = listing;
+    let Listing { snapshots: mut rows, unreadable, .. } = listing;
     if let Some(most) = args.latest.or(args.last.then_some(1)).filter(|most| *most > 0) {
         let mut counts = BTreeMap::<_, usize>::new();
         rows.reverse();

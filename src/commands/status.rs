@@ -8,22 +8,25 @@ use crate::jobs::machines::{Filter, MachineBackup, MachineVersion, Totals};
 use crate::jobs::view::{self, JobView};
 use crate::monitor::report::json::{self as report_json, severities};
 use crate::monitor::report::text::{problem_lines, store_table};
+use crate::output::departure::{DepartureJson, kept_until};
 use crate::output::json::{self, Time};
 use crate::output::table::{Table, left, right};
 use crate::output::text::ago;
 use crate::output::zone;
 use farshore_core::host::{WallClock, real::SystemClock};
-use farshore_core::units::Bytes;
+use farshore_core::retention::Departure;
+use farshore_core::units::{Bytes, total};
 use farshore_sdk::health::Finding;
 use farshore_sdk::health::capacity::Capacity;
 use farshore_sdk::health::groups::some_names;
 use schemars::JsonSchema;
 use serde::Serialize;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 /// With more rows than this, the machines are listed only on request.
 const ROWS_MAX: usize = 20;
-/// The machines that are named for their size or their version.
+/// The machines that are named for their size or their version, and the departures for their size.
 const NAMED_MAX: usize = 5;
 
 /// Runs `farshore status`.
@@ -127,6 +130,33 @@ fn last_good_run_ms(all: &Assessment) -> Option<u64> {
     good.map(|run| run.started_ms.saturating_add(run.duration_ms)).max()
 }
 
+fn largest_departures(all: &Assessment) -> Vec<&Departure> {
+    let mut largest = Vec::from_iter(all.departures.iter().filter(|one| one.bytes > 0));
+    largest.sort_by_key(|one| Reverse(one.bytes));
+    largest.truncate(NAMED_MAX);
+    largest
+}
+
+/// Only this machine's jobs know paths without a key.
+fn deleted_files(all: &Assessment) -> String {
+    let bytes = total(all.departures.iter().map(|one| one.bytes));
+    if bytes == 0 {
+        return String::new();
+    }
+    let mut table = Table::new([left("  SNAPSHOT"), right("SIZE"), left("KEPT"), left("LARGEST")]);
+    for one in largest_departures(all) {
+        let mut named = all.own_jobs.iter().flat_map(|job| &job.departures);
+        let path = named.find(|named| named.id == one.id.to_string()).map_or("-", |named| &named.path);
+        table.row([
+            format!("  {}", one.id.short()),
+            Bytes(one.bytes).to_string(),
+            kept_until(one),
+            path.into(),
+        ]);
+    }
+    format!("\nDeleted files\n  {} are kept; `farshore find --deleted` lists them.\n{table}\n", Bytes(bytes))
+}
+
 fn text(all: &Assessment, global: &Global) -> String {
     let report = &all.report;
     let now = SystemClock.now_ms();
@@ -161,6 +191,7 @@ fn text(all: &Assessment, global: &Global) -> String {
     if let Some(capacity) = Capacity::of(report) {
         out += &format!("\nSpace\n  {}\n{}", capacity.amount(), problem_lines("  ", &capacity.limit(), ""));
     }
+    out += &deleted_files(all);
     if !all.own_jobs.is_empty() {
         out += &format!("\nJobs\n{}\n", view::table(&all.own_jobs, "  "));
         out += &match all.timer_called_ms {
@@ -213,6 +244,9 @@ struct Output {
     stores: Vec<Store>,
     /// How much fits; null while a store has not reported its space, or if none has a limit.
     capacity: Option<report_json::Capacity>,
+    /// The largest sets of files that have left a job of the repository, and are kept.
+    #[schemars(default)]
+    deleted: Vec<DepartureJson>,
     /// This user's jobs.
     jobs: Vec<JobView>,
     /// The jobs of all machines, as far as this client may list them.
@@ -276,6 +310,7 @@ impl Output {
             old_version_bytes: store.old_version_bytes(),
         });
         Output {
+            deleted: largest_departures(&all).into_iter().map(Into::into).collect(),
             severity: all.severity.word(),
             verdict: all.verdict,
             last_backup: all.last_backup_ms.ok().flatten().map(Time::from_ms),

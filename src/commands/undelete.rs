@@ -39,6 +39,10 @@ pub async fn run(args: UndeleteArgs, global: &Global) -> Result<u8, Exit> {
         json::print(&Summary { undeleted });
     } else {
         print_info(global, &format!("{} recovered", count(undeleted.into(), "snapshot")));
+        print_info(
+            global,
+            "retention rules that have removed one will do so again at their next run, unless it is locked",
+        );
     }
     Ok(exit::OK)
 }

@@ -227,7 +227,7 @@ class Tour(Visitor):
         self.click("Restore everything…", "button")
         self.sees("Restore everything of web")
         self.page.get_by_label("Directory on this machine").fill(str(self.dev.home / "of-web"))
-        self.page.get_by_role("checkbox").check()
+        self.page.get_by_role("checkbox", name="I accept that files").check()
         self.click("Restore everything", "button")
         self.click("Go to the overview")
         assert read_tree(self.dev.home / "of-web" / self.source.relative_to("/") / "photos") == read_tree(self.source / "photos")

@@ -1,5 +1,6 @@
 # shellcheck shell=bash
-# The part of tests/containers/run that follows docs/recipes/docker.md. It needs a Debian root in $DEBIAN_ROOT.
+# The part of tests/containers/run that follows "A Docker host" in docs/recipes/server.md.
+# It needs a Debian root in $DEBIAN_ROOT.
 
 host_compose() { docker-compose --progress quiet -f deploy/docker-host/compose.yaml "$@"; }
 in_container() { podman exec -e FARSHORE_PASSWORD farshore farshore "$@"; }

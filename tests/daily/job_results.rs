@@ -100,7 +100,7 @@ fn a_message_that_is_under_way_when_a_run_ends_is_not_repeated() {
 
 #[test]
 #[ignore = "slow"]
-fn failed_runs_displace_nothing_and_a_dropped_path_keeps_its_last_snapshot() {
+fn failed_runs_displace_nothing_and_the_files_of_a_dropped_path_stay() {
     let home = Home::set_up(&STORES);
     home.write("disk/file", "x");
     home.ok(&["schedule", "source", "disk", "--name=j", "--keep-last=2"]);
@@ -116,8 +116,8 @@ fn failed_runs_displace_nothing_and_a_dropped_path_keeps_its_last_snapshot() {
 
     assert!(home.ok(&["schedule", "source", "--name=j"]).contains("disk is no longer backed up"));
     run_twice();
-    assert_eq!(snapshots(&home), ["good", "failed", "failed", "good", "good"]);
-    assert!(home.ok(&["find", "file"]).contains("disk/file"));
+    assert_eq!(snapshots(&home), ["failed", "good", "good"]);
+    assert!(home.ok(&["find", "--deleted", "file"]).contains("disk/file"));
 }
 
 /// The timer's clock runs a day ahead each night. A hook fails from the 10th to the 13th night, and a second

@@ -145,7 +145,8 @@ fn a_secret_is_in_no_message_or_record_even_if_an_earlier_release_wrote_it() {
         home.text(&["doctor", "--bundle=bundle.json"]);
         let mut texts =
             vec![hook.bodies("/json").concat(), fs::read_to_string(home.path("bundle.json")).unwrap()];
-        for command in ["status", "cluster status", "schedule history", "schedule log"] {
+        assert!(!home.text(&["cluster", "status"]).contains(PASSWORD));
+        for command in ["status", "schedule history", "schedule log"] {
             texts.push(home.text(&Vec::from_iter(command.split(' '))));
         }
         texts

@@ -40,9 +40,8 @@ fn a_collapse_is_told_at_once_and_is_not_restored_in_silence() {
     home.write("source/photo", noise("photo", 2 << 20));
     home.ok(&["schedule", "source", "--keep-last=1", &format!("--notify={}/json", hook.url)]);
     home.ok(&["schedule", "run"]);
-    // Neither a failed run nor other paths and excludes hide it.
-    ["source/photo", "source/file"].iter().for_each(|name| fs::remove_file(home.path(name)).unwrap());
-    assert!(!home.run(&["schedule", "run"]).status.success());
+    // Other paths and excludes do not hide it.
+    fs::remove_file(home.path("source/photo")).unwrap();
     ["source/file", "other/file"].iter().for_each(|name| home.write(name, "x"));
     home.ok(&["schedule", "--name=source", "source", "other", "--exclude=*.tmp"]);
     home.ok(&["schedule", "run"]);
@@ -51,13 +50,11 @@ fn a_collapse_is_told_at_once_and_is_not_restored_in_silence() {
     home.ok(&["schedule", "run"]);
 
     failed(restore_all(&home, &[]), 3, &format!("--before {}", &collapsed[..8]));
-    assert!(back(&home, "source/file").exists() && !back(&home, "source/photo").exists());
-    failed(restore_all(&home, &["--before", &collapsed]), 3, "it gave no data");
-    assert!(back(&home, "source/photo").exists());
+    assert!(back(&home, "other/file").exists() && back(&home, "source/photo").exists());
+    passed(restore_all(&home, &["--before", &collapsed]));
     home.ok(&["tag", "--remove=farshore:collapsed", &collapsed]);
     passed(restore_all(&home, &[]));
-    home.ok(&["tag", "--add=farshore:looks-encrypted", &collapsed]);
-    failed(restore_all(&home, &[]), 3, "looks encrypted");
+    assert!(!home.json(&["status"]).to_string().contains("SOURCE_COLLAPSED"));
 }
 
 #[test]
@@ -83,7 +80,7 @@ fn what_exists_only_while_its_job_runs_comes_back() {
     failed(restore_all(&home, &["--json"]), 3, r#""remark":{"is_fault":true,"kind":"older","path":"/stdin""#);
     failed(restore_all(&home, &["--include=*.typo"]), 1, "nothing in the snapshot matches");
     passed(restore_all(&home, &["--include=cop*"]));
-    assert!(home.text(&["forget", "--keep-last=9", "--dry-run"]).contains("last to hold /stdin"));
+    assert!(home.text(&["forget", "--keep-last=9", "--dry-run"]).contains("a backup has found that"));
 }
 
 #[test]
@@ -106,9 +103,12 @@ fn a_mount_that_went_with_its_parent_directory_is_a_gap() {
     fs::remove_dir_all(home.path("source/media")).unwrap();
     home.ok(&["schedule", "run"]);
     assert_eq!(home.results("source"), ["good", "incomplete"]);
-    failed(restore_all(&home, &[]), 3, "nothing was mounted there");
+    failed(restore_all(&home, &[]), 3, "a mount or a source is missing");
     assert!(back(&home, "source/media/usb/photo").exists());
-    assert!(home.text(&["diff", &ids(&home)[0], "latest"]).contains("which is no deletion"));
+    // The disk is back, and the last snapshot does not speak for it.
+    home.write("source/media/usb/photo", "x");
+    failed(home.run(&["restore", "latest", "--target=/", "--delete"]), 3, "missing: ");
+    assert!(home.path("source/media/usb/photo").exists());
 }
 
 #[test]

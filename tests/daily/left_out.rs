@@ -1,7 +1,5 @@
-//! What the commands say and do when files leave a job, or are about to be replaced. `tests/life/account/`
-//! draws the causes.
+//! What the commands say and do when files are left out, or are about to be replaced.
 
-use crate::client::notifications::Receiver;
 use crate::harness::home::{Home, STORES};
 use crate::harness::runner::{failed, passed};
 use farshore_client::testing::skip;
@@ -13,32 +11,8 @@ fn snapshots(home: &Home) -> usize {
 }
 
 #[test]
-fn what_an_ignore_file_takes_from_a_job_is_reported_once_and_stays_until_it_is_dropped() {
-    let home = Home::set_up(&STORES);
-    let hook = Receiver::start();
-    home.write("source/thesis/text", "text");
-    let notify = format!("--notify={}/json", hook.url);
-    home.ok(&["schedule", "source", "--no-timer", "--git-ignore", "--keep-last=1", &notify]);
-    home.ok(&["schedule", "run"]);
-    home.fails(&["schedule", "drop"], 1, "has left out nothing");
-    home.write("source/thesis/.gitignore", "*");
-    for _ in 0..2 {
-        assert!(home.text(&["schedule", "run"]).contains("text is no longer saved (an ignore file"));
-    }
-    assert_eq!((hook.changes("JOB_INCOMPLETE").len(), snapshots(&home)), (1, 2));
-    assert!(home.text(&["status"]).contains("farshore schedule drop source"));
-    home.fails(&["restore", "--all", "--target=back"], 3, "older: ");
-
-    assert!(home.ok(&["schedule", "drop"]).contains("thesis/text"));
-    home.write("source/thesis/new", "never saved");
-    home.ok(&["schedule", "run"]);
-    assert_eq!((home.results("source").pop().unwrap(), snapshots(&home)), ("good".into(), 1));
-    home.ok(&["restore", "--all", "--target=back"]);
-}
-
-#[test]
 #[ignore = "slow"]
-fn a_change_of_the_job_says_what_it_drops_and_a_change_of_its_exclude_file_is_reported() {
+fn a_change_of_the_job_says_what_it_adds_and_a_change_of_its_exclude_file_is_reported() {
     let home = Home::set_up(&STORES);
     ["source/private/diary", "source/old/letter", "source/tax/form"]
         .iter()
@@ -47,11 +21,8 @@ fn a_change_of_the_job_says_what_it_drops_and_a_change_of_its_exclude_file_is_re
     home.ok(&["schedule", "source", "--no-timer", "--exclude=private", "--exclude-file=excludes"]);
     home.ok(&["schedule", "run"]);
     let said = home.ok(&["schedule", "--name=source", "--no-timer", "--exclude=old"]);
-    assert!(
-        said.contains("no longer excluded: private") && said.contains("source/old (1 file, 1 B)"),
-        "{said}"
-    );
-    home.ok(&["schedule", "run"]);
+    assert!(said.contains("no longer excluded: private"), "{said}");
+    assert!(home.ok(&["schedule", "run"]).contains("1 file left"));
     home.ok(&["restore", "--all", "--target=back"]);
     home.write("excludes", "tax");
     assert!(home.text(&["schedule", "run"]).contains("source/tax is no longer saved (an exclude file"));
@@ -60,7 +31,7 @@ fn a_change_of_the_job_says_what_it_drops_and_a_change_of_its_exclude_file_is_re
 
 #[test]
 #[ignore = "slow"]
-fn another_file_system_at_the_same_place_shows_no_deletion() {
+fn the_files_of_a_swapped_disk_are_kept_and_a_missing_disk_is_a_question() {
     let home = Home::set_up(&STORES);
     let run_with = |disk: &str, script: &str| {
         let mut command = home.enter(Command::new("unshare"));
@@ -70,7 +41,7 @@ fn another_file_system_at_the_same_place_shows_no_deletion() {
     };
     ["disk/wedding", "disk/cat", "other/cat", "other/dog", "source/photos/hidden"]
         .iter()
-        .for_each(|name| home.write(name, "x"));
+        .for_each(|name| home.write(name, name));
     if !run_with("disk", "true").is_ok_and(|output| output.status.success()) {
         return skip("no user namespaces");
     }
@@ -79,8 +50,9 @@ fn another_file_system_at_the_same_place_shows_no_deletion() {
         passed(run_with(disk, "\"$0\" schedule run").unwrap());
         home.wait_until_stopped();
     }
-    assert_eq!(home.results("source"), ["good", "incomplete", "incomplete"]);
-    home.fails(&["restore", "--all", "--target=back"], 3, "photos/wedding: from snapshot");
+    assert!(home.ok(&["find", "--deleted"]).contains("photos/wedding"));
+    assert!(home.text(&["schedule", "run"]).contains("photos is no longer saved (nothing is mounted there)"));
+    assert_eq!(home.results("source"), ["good", "good", "good", "incomplete"]);
 }
 
 #[test]
@@ -161,7 +133,8 @@ fn a_list_reaches_every_depth_and_a_restore_lists_what_it_cannot_account_for() {
     assert_eq!(home.json(&["snapshots"])[0]["paths"].as_array().unwrap().len(), 3);
 
     home.back_up();
-    home.ok(&["backup", "source", "--exclude=file"]);
+    home.ok(&["schedule", "source", "--no-timer", "--exclude=file"]);
+    home.ok(&["schedule", "run"]);
     let output = home.run(&["restore", "--all", "--target=back"]);
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     failed(output, 3, "left-out: ");

@@ -1,6 +1,7 @@
 //! `setup`, `schedule` and `status` on one machine, with no daemon.
 
 mod away;
+mod deleted;
 mod disaster;
 mod guide;
 mod in_place;

@@ -61,7 +61,8 @@ fn a_loss_beyond_the_policy() {
     failed(home.run(&["check"]), 15, "");
     wait_for("the loss is recorded", || home.text(&["status"]).contains("cannot be read"));
     fs::remove_file(home.path("source/large")).unwrap();
-    home.back_up();
+    let asked = home.json(&["backup", "source", "--quiet"]);
+    home.ok(&["schedule", "drop", asked["questions"][0]["id"].as_str().unwrap()]);
     follow(&home, "run a new backup", &["repair snapshots --forget", "prune --erase"]);
 }
 

@@ -23,7 +23,7 @@ fn the_cause_of_a_failure_reaches_the_mail_the_status_and_the_list_of_runs() {
     home.ok(&["schedule", "source", "--before=pg_dump", "--keep-last=1", "--notify", &mailbox.target]);
     failed(home.run(&["schedule", "run", "source"]), 1, CAUSE);
     mailbox.wait_for(CAUSE);
-    for command in ["status", "cluster status", "schedule", "schedule history", "schedule log source"] {
+    for command in ["status", "schedule", "schedule history", "schedule log source"] {
         let text = home.text(&Vec::from_iter(command.split(' ')));
         assert!(text.contains(CAUSE), "{command}: {text}");
     }

@@ -1,10 +1,10 @@
 //! Seeded models of a user's life. In the exact one, `story` draws what happens, `oracle` says what must come
-//! back, and either the library's planner or the real command has to agree. `account` draws far more accidents,
-//! and checks only that no file disappears in silence.
+//! back, and either the library's planner or the real command has to agree. `departures` draws far more
+//! accidents, and checks only how long the files that have left can be restored.
 #![expect(clippy::disallowed_methods, reason = "tests use the real machine")]
 
-mod account;
 mod command;
+mod departures;
 mod oracle;
 mod planner;
 mod story;

@@ -130,15 +130,6 @@ impl Oracle {
                 "{number} is another's"
             );
             assert!(recovery.is_none_or(|first| number >= first), "{number} is from before the recovery");
-            for path in gone.world.files.keys() {
-                let is_gap =
-                    all.iter().find(|one| one.task.covers(path)).is_some_and(|one| one.world.hides(path));
-                let is_last = is_gap && witness(&all, path).is_some_and(|one| one.number == number);
-                assert!(
-                    !is_last || self.is_wanted(&all, path) != Some(true),
-                    "{number} fills the gap at {path}"
-                );
-            }
             let is_strong = |one: &&Backup| !one.is_weak && one.task.id() == gone.task.id();
             let has_heir = all.iter().take_while(|one| one.number > number).any(is_strong);
             assert!(

@@ -1,5 +1,5 @@
-//! Plays a life against the library's planner. It describes each backup as the real one would, and keeps the
-//! trees in memory. A file's size is its version.
+//! Plays a life against the library's planner. It describes each backup as a release before feature level 16
+//! would, whose snapshots must still restore, and keeps the trees in memory. A file's size is its version.
 
 use crate::world::{DEEP, DISK, Files, Product, Restored, SOURCES, Task, World, all_paths, is_in};
 use bytes::Bytes;
@@ -108,13 +108,16 @@ impl Planner {
         });
         let known = match parent.filter(|(_, scope)| scope.origin.job == origin.job) {
             Some((_, scope)) => scope.mounts.clone(),
-            None => self.snapshot_index().mounts("desk"),
+            None => {
+                Vec::from_iter(self.saved.iter().rev().find_map(|(_, scope)| scope.mounts.first().cloned()))
+            }
         };
         let mut mount = known.first().cloned().or((!world.is_disk_away).then(Mount::default))?;
         mount.path = DISK.into();
         mount.is_gone = false;
         match task.covers(DISK) {
-            true => Some(mount.after(!world.is_disk_away, [(!world.is_disk_away).into(); 2])),
+            true if world.is_disk_away => Some(Mount { is_gone: mount.amount[0] > 0, ..mount }),
+            true => Some(Mount { amount: [1; 2], ..mount }),
             false => Some(mount).filter(|mount| mount.amount[0] > 0),
         }
     }

@@ -27,7 +27,7 @@ fn encryption_is_told_from_other_changes_and_displaces_no_snapshot() {
     let warns = |flags: &[&str]| {
         let output = up.run(&[&["backup", "--quiet", "source"], flags].concat());
         assert!(output.status.success(), "{output:?}");
-        String::from_utf8_lossy(&output.stderr).contains("no longer compresses")
+        String::from_utf8_lossy(&output.stderr).contains("looks encrypted")
     };
     fill("text", b"", "");
     fill("logs", b"log", "");
@@ -43,7 +43,7 @@ fn encryption_is_told_from_other_changes_and_displaces_no_snapshot() {
     fs::remove_dir_all(source.join("text")).unwrap();
     fill("text.locked", b"PAY US", "key");
     assert!(warns(&[]));
-    assert!(!warns(&[]) && !warns(&[]));
+    assert!(warns(&[]) && warns(&[]), "no later backup settles that");
     let plan = passed(up.run(&["forget", "--keep-last=1", "--group-by=tags", "--dry-run"]));
     assert!(plan.contains("keep 3 snapshots") && plan.contains("looks newly encrypted"), "{plan}");
     // The nodes apply a stored policy without a key.
@@ -55,8 +55,11 @@ fn encryption_is_told_from_other_changes_and_displaces_no_snapshot() {
     assert_eq!(kept[0], good);
 
     passed(up.run(&["tag", "--remove=farshore:looks-encrypted", &kept[1]]));
+    assert!(!warns(&[]));
     passed(up.run(&["forget", "--keep-last=1"]));
-    assert_eq!(snapshot_ids(&mut up.command()), kept[2..]);
+    assert_eq!(snapshot_ids(&mut up.command())[0], good, "it stays for 30 more days");
+    (0..2).for_each(|_| _ = passed(up.run(&["forget", "--keep-last=1", "--keep-deleted=0"])));
+    assert_eq!(snapshot_ids(&mut up.command()).len(), 1);
     fill("logs", b"", "key");
     assert!(warns(&["--kind=full"]), "archives were encrypted in place");
 }

@@ -139,10 +139,11 @@ class Life:
         self.back_up("first")
         first, _ = self.wanted.popitem()
         (self.source / "garbage").unlink()
-        self.back_up("second")
+        self.home.run("schedule", "drop", self.back_up("second")["questions"][0]["id"])
         self.home.wait_until_stopped()
         large = [path for path in shards(self.home.stores[0]) if path.stat().st_size > 1 << 20]
         self.home.run("forget", first, "--purge")
+        self.home.run("forget", "--keep-deleted=0", "--purge")
         self.home.run("prune")
         self.home.run("maintain")
         assert large and not any(path.exists() for path in large)
@@ -186,9 +187,10 @@ class Life:
 def check_each_pair(life):
     *_, latest = life.wanted.values()
     for pair in itertools.combinations(life.home.stores, 2):
-        listed = [line for line in read(pair, "snapshots").stdout.splitlines() if "forgotten" not in line]
+        lines = read(pair, "snapshots").stdout.splitlines()
+        listed = [line for line in lines if "forgotten" not in line and "deleted files" not in line]
         assert [line[:8] for line in listed] == [id[:8] for id in life.wanted], listed
-        assert all("  ok  " in line for line in listed), listed
+        assert "farshore:collapsed" in listed[0] and all("  ok  " in line for line in listed[1:]), listed
         for id, wanted in life.wanted.items():
             assert_restores(pair, f"{id[:8]}:{life.source}", wanted)
         assert_restores(pair, f"latest:{life.source}", latest)

@@ -2,8 +2,10 @@
 
 use super::Excludes;
 use clap::{Args, ValueEnum};
+use farshore_core::units::parse_lock_duration;
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// Which earlier snapshot a backup compares files with.
 #[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,6 +66,9 @@ pub struct BackupArgs {
     /// repeated
     #[arg(long, value_name = "PATTERN")]
     pub accept: Vec<OsString>,
+    /// Keep the last version of each file that has left since the last backup for this long [default: 30d]
+    #[arg(long, value_name = "DURATION", value_parser = parse_lock_duration)]
+    pub keep_deleted: Option<Duration>,
     /// Read from Btrfs or LVM snapshots, so that files in use are saved at one instant; needs root
     #[arg(long, conflicts_with_all = ["stdin", "stdin_from_command", "image", "qmp"])]
     pub fs_snapshot: bool,

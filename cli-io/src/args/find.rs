@@ -7,8 +7,11 @@ use clap::Args;
 #[derive(Args, Debug)]
 pub struct FindArgs {
     /// Patterns to search for (`*`, `?`, `**`); everything below a match is listed too
-    #[arg(required = true, value_name = "PATTERN")]
+    #[arg(required_unless_present = "deleted", value_name = "PATTERN")]
     pub patterns: Vec<String>,
+    /// Search the files that have left a job and are still kept, apart from renamed ones
+    #[arg(long, conflicts_with = "snapshot")]
+    pub deleted: bool,
     /// Match case-insensitively
     #[arg(short, long)]
     pub ignore_case: bool,

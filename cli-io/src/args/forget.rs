@@ -3,7 +3,9 @@
 use super::Filter;
 use clap::Args;
 use farshore_core::retention::{Count, Span};
+use farshore_core::units::parse_lock_duration;
 use std::path::PathBuf;
+use std::time::Duration;
 
 #[derive(Args, Debug)]
 pub struct ForgetArgs {
@@ -106,6 +108,9 @@ pub struct KeepRules {
     /// Keep snapshots that have all of these comma-separated tags; may be repeated
     #[arg(long, value_name = "TAGLIST")]
     pub keep_tag: Vec<String>,
+    /// Forget the deleted files that left their job longer ago than this. In a stored policy, keep them this long
+    #[arg(long, value_name = "DURATION", value_parser = parse_lock_duration)]
+    pub keep_deleted: Option<Duration>,
 }
 
 /// The snapshot filter of `forget`. It has no short flags, because `-H` is `--keep-hourly` there,

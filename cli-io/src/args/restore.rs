@@ -31,6 +31,10 @@ pub struct RestoreArgs {
     /// boot and network, and resumes the jobs that `setup --recover` has paused.
     #[arg(long, conflicts_with_all = ["snapshot", "delete", "ignore_format"])]
     pub all: bool,
+    /// Also restore the files that have left the job and are still kept. One that would replace or harm
+    /// another file goes into .farshore-deleted beside it
+    #[arg(long)]
+    pub with_deleted: bool,
     /// With --all, the state before this time or this snapshot
     #[arg(long, value_name = "TIME|ID", conflicts_with = "snapshot")]
     pub before: Option<String>,

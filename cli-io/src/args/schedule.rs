@@ -146,24 +146,26 @@ pub enum ScheduleCommand {
         /// Name of the job; not needed if there is only one
         job: Option<String>,
     },
-    /// Count a job's backups as good although certain paths are unreadable or changing
+    /// End the warnings about a job's questions, and about paths that are unreadable or changing
+    ///
+    /// The snapshot before each question stays, with the files that it asks about.
     #[command(
         after_help = "Examples:\n  farshore schedule accept home\n  farshore schedule accept home /home/me/.mozilla"
     )]
     Accept {
-        /// Name of the job; not needed if there is only one
+        /// Name of the job, or id of one question; not needed if there is only one job
         job: Option<String>,
         /// Add these to the job's --accept [default: those of its last backup]
         #[arg(value_name = "PATH")]
         paths: Vec<PathBuf>,
     },
-    /// Give up the files that a job used to save and now leaves out
+    /// Give up the files that a job's questions ask about
     ///
-    /// A job reports the files that it had if an ignore file, a marker, a size limit or another disk now keeps them
-    /// out, and their last snapshot stays. After this command, that snapshot expires like any other.
+    /// A backup asks if files are no longer saved, or if much has left, shrunk or looks encrypted. After this
+    /// command, those files and the snapshot before the question expire as deleted files do.
     #[command(after_help = "Examples:\n  farshore schedule drop home")]
     Drop {
-        /// Name of the job; not needed if there is only one
+        /// Name of the job, or id of one question; not needed if there is only one job
         job: Option<String>,
     },
     /// Bring back the jobs of a lost machine, which its snapshots record

@@ -48,6 +48,7 @@ pub fn options_with(
         time_ms: args.time.as_deref().map(parse_snapshot_time).transpose()?.flatten(),
         skip_if_unchanged: args.skip_if_unchanged,
         image: args.image,
+        keep_deleted_ms: args.keep_deleted.map(|time| time.as_millis() as u64),
         dry_run: args.dry_run,
         ..Options::default()
     })

@@ -21,6 +21,7 @@ pub fn untagged_policy(rules: &KeepRules) -> Policy {
         keep_within_monthly: rules.keep_within_monthly,
         keep_within_yearly: rules.keep_within_yearly,
         keep_tags: vec![],
+        keep_deleted_ms: rules.keep_deleted.map(|time| time.as_millis() as u64),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Shared output: JSON, tables, progress, and the formats of entries, snapshots and times.
 
+pub mod departure;
 pub mod entry;
 pub mod json;
 pub mod progress;

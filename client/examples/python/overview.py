@@ -44,12 +44,17 @@ def show_cluster(channel):
         print(f"  {node.name:<12} {node.id:016x}  {node.region:<20} {node.state}{leads}, {seen.shards} shards, {seen.used} bytes")
 
 
+def is_backup(label):
+    """A checkpoint restores nothing, and a departure, whose tag is of kind 11, has only deleted files."""
+    return not label.partial and all(tag.to_bytes(8, "little")[:3] != b"\0\0\x0b" for tag in label.tags)
+
+
 def snapshots(catalogue, repository):
-    """All of them, page by page, without the checkpoints of backups that run or have died: they restore nothing."""
+    """All backups, page by page."""
     after = b""
     while True:
         page = catalogue.ListSnapshots(catalogue_pb2.ListSnapshotsRequest(repo=repository, after=after), timeout=ANSWER_S)
-        yield from (snapshot for snapshot in page.snapshots if not snapshot.label.partial)
+        yield from (snapshot for snapshot in page.snapshots if is_backup(snapshot.label))
         if not page.more:
             return
         after = page.snapshots[-1].id

@@ -120,7 +120,7 @@ impl<'a> Checkpoints<'a> {
                 time_ms: now_ms,
                 utc_offset_min: self.options.utc_offset_min,
                 bytes: 0,
-                tags: label_tags(&ctx.keys, &info, &Default::default()),
+                tags: label_tags(&ctx.keys, &info, &Default::default(), Default::default()),
                 partial: true,
             },
             sealed: info.seal(&ctx.keys, &id, &*ctx.host.entropy)?,

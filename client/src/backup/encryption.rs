@@ -13,7 +13,7 @@ use super::parent::{self, ParentSnapshot};
 use super::{Context, Options, Run};
 use crate::diff::compare_trees;
 use crate::fetch::{ChunkReader, Patches};
-use crate::format::{Content, ContentIter, Node, SnapshotStats};
+use crate::format::{Content, ContentIter, Node, SnapshotInfo, SnapshotStats};
 use crate::progress::Change;
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::id::{ChunkId, sum_parts};
@@ -113,6 +113,7 @@ impl Replaced {
 
 impl Run<'_> {
     /// Compares the new tree at `root` with the newest snapshot. An ordinary backup needs no request.
+    /// Returns that snapshot if much looks newly encrypted.
     /// `added_bytes` is the new data of this backup, or `None` if it continues from a checkpoint.
     pub(super) async fn looks_encrypted(
         &self,
@@ -120,30 +121,31 @@ impl Run<'_> {
         base: Option<ParentSnapshot>,
         root: ChunkId,
         added_bytes: Option<u64>,
-    ) -> bool {
+    ) -> Option<SnapshotInfo> {
         let Observed { scrambled, unmodified, .. } = *self.report.encryption.0.lock().expect("lock poisoned");
         if self.ctx.source.is_snapshot() || (scrambled[0] < ALARM_MIN[0] && scrambled[1] < ALARM_MIN[1]) {
-            return false;
+            return None;
         }
-        let Some(ParentSnapshot { info, .. }) = self.newest(group, base).await else { return false };
+        let info = self.newest(group, base).await?.info;
         let total = [info.stats.total_files, info.stats.total_bytes].map(|total| total as f64);
         let at_worst =
             Replaced { amount: [0, 1].map(|by| total[by] - unmodified[by]), scrambled_share: [0.0; 2] };
         if !at_worst.is_alarming(scrambled, total) {
-            return false;
+            return None;
         }
         let sampled = tokio::time::timeout(SAMPLE_WAIT, sample_replaced(self.ctx, info.root, root)).await;
         let suspect = match (sampled, added_bytes.map(|bytes| bytes as f64)) {
-            (Ok(Ok(replaced)), _) => return replaced.is_alarming(scrambled, total),
+            (Ok(Ok(replaced)), _) => return replaced.is_alarming(scrambled, total).then_some(info),
             // Every file has counted as changed, but newly encrypted ones are new data.
             (Ok(Err(Unsampled::NoTrees)), Some(added)) => {
                 [scrambled[0].min(added / *HEAD_BYTES.start() as f64), scrambled[1].min(added)]
             }
             _ => scrambled,
         };
-        self.options.kind != SnapshotKind::Full
+        let is_alarming = self.options.kind != SnapshotKind::Full
             && !added_as_much(&info.stats, scrambled[1])
-            && at_worst.is_alarming(suspect, total)
+            && at_worst.is_alarming(suspect, total);
+        is_alarming.then_some(info)
     }
 
     /// The parent that an incremental backup would have.

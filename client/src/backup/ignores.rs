@@ -25,13 +25,20 @@ const IGNORE_FILE_BYTES_MAX: usize = 1 << 20;
 /// The rules that a directory inherits and passes to its subdirectories.
 #[derive(Clone, Default)]
 pub struct Inherited {
-    /// Outermost first, each with whether it is git's.
-    lists: Vec<(Arc<IgnoreList>, bool)>,
+    /// Outermost first.
+    lists: Vec<IgnoreFile>,
     /// The work trees that contain the directory.
     work_trees: Vec<Arc<WorkTree>>,
     git: Git,
     /// The work tree that was read last. A list of paths may name many directories of one.
     recent: Arc<Mutex<Option<Arc<WorkTree>>>>,
+}
+
+#[derive(Clone)]
+struct IgnoreFile {
+    path: Arc<str>,
+    list: Arc<IgnoreList>,
+    is_git: bool,
 }
 
 /// What git makes of a directory.
@@ -61,7 +68,7 @@ impl Inherited {
 
     /// Ends git's rules here. Without a file that git reads, it is unknown what git keeps.
     pub(crate) fn stop_git(&mut self) {
-        self.lists.retain(|(_, is_git)| !is_git);
+        self.lists.retain(|file| !file.is_git);
         self.git = Git::Spares;
     }
 
@@ -78,8 +85,14 @@ impl Inherited {
 
     /// The innermost file with a matching rule wins.
     fn verdict(&self, path: &[u8], is_dir: bool, with_git: bool) -> bool {
-        let mut lists = self.lists.iter().rev().filter(|(_, is_git)| with_git || !is_git);
-        lists.find_map(|(list, _)| list.verdict(path, is_dir)) == Some(true)
+        let mut lists = self.lists.iter().rev().filter(|file| with_git || !file.is_git);
+        lists.find_map(|file| file.list.verdict(path, is_dir)) == Some(true)
+    }
+
+    /// Names the file that ignores a path.
+    pub(super) fn ignore_file(&self, path: &[u8], is_dir: bool) -> Arc<str> {
+        let file = self.lists.iter().rfind(|file| file.list.verdict(path, is_dir) == Some(true));
+        file.map_or_else(|| "an ignore file".into(), |file| file.path.clone())
     }
 
     /// Adds the ignore file of this name in `dir`.
@@ -94,14 +107,18 @@ impl Inherited {
         let path = join(dir, name);
         let bytes = read_all(source, &path, IGNORE_FILE_BYTES_MAX).await?;
         let decoded = text::decode(&bytes).map_err(|why| unusable(&path, why))?;
-        self.push(dir, &Vec::from_iter(text::lines(&decoded)).join(&b'\n'), false);
+        self.push(dir, name, &Vec::from_iter(text::lines(&decoded)).join(&b'\n'));
         Ok(())
     }
 
-    fn push(&mut self, dir: &[u8], text: &[u8], is_git: bool) {
+    fn push(&mut self, dir: &[u8], name: &[u8], text: &[u8]) {
         if !text.is_empty() {
-            self.lists.push((Arc::new(IgnoreList::parse(dir, text)), is_git));
+            self.push_list(&join(dir, name), Arc::new(IgnoreList::parse(dir, text)), name == GITIGNORE);
         }
+    }
+
+    fn push_list(&mut self, path: &[u8], list: Arc<IgnoreList>, is_git: bool) {
+        self.lists.push(IgnoreFile { path: String::from_utf8_lossy(path).into(), list, is_git });
     }
 
     /// Enters a requested directory from the top of its work tree. If git ignores it, only its own rules apply.
@@ -127,7 +144,7 @@ impl Inherited {
         if let Some(tree) = self.work_tree_at(source, dir).await? {
             self.stop_git();
             self.git = Git::Applies;
-            self.lists.push((tree.exclude.clone(), true));
+            self.push_list(&join(dir, b".git/info/exclude"), tree.exclude.clone(), true);
             self.work_trees.push(tree);
         } else if self.is_opaque(source, dir).await {
             self.stop_git();
@@ -156,7 +173,7 @@ impl Inherited {
     async fn read_gitignore(&mut self, source: &dyn Source, dir: &[u8]) -> Result<()> {
         let path = join(dir, GITIGNORE);
         if let Some(FileKind::File { .. }) = kind_of(source, &path).await? {
-            self.push(dir, &read_all(source, &path, IGNORE_FILE_BYTES_MAX).await?, true);
+            self.push(dir, GITIGNORE, &read_all(source, &path, IGNORE_FILE_BYTES_MAX).await?);
         }
         Ok(())
     }

@@ -26,7 +26,6 @@ pub(crate) struct IncompletePaths {
 pub(crate) struct Found {
     pub listed: Vec<IncompletePath>,
     pub accepted: u64,
-    pub is_unaudited: bool,
 }
 
 impl IncompletePaths {
@@ -38,13 +37,7 @@ impl IncompletePaths {
         self.found.lock().expect("lock poisoned")
     }
 
-    /// The listed paths, and whether the backup has lacked its job's last snapshot.
-    pub fn take(&self) -> (Vec<IncompletePath>, bool) {
-        let mut found = self.found();
-        (std::mem::take(&mut found.listed), found.is_unaudited)
-    }
-
-    pub(super) fn note(&self, path: &[u8], error: Option<&str>, is_left_out: bool) {
+    pub(super) fn note(&self, path: &[u8], error: Option<&str>) {
         let mut found = self.found();
         if self.accepted.matches(&Vec::from_iter(names(path))) {
             found.accepted += 1;
@@ -52,7 +45,7 @@ impl IncompletePaths {
             found.listed.push(IncompletePath {
                 path: path.into(),
                 error: error.map(String::from),
-                is_left_out,
+                is_left_out: false,
             });
         }
     }

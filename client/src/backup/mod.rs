@@ -1,7 +1,7 @@
 //! The options and the results of a [`Backup`](crate::Backup).
 
 // The backup pipeline: listing → scan → reuse → unchanged → read → patch → bundle → tree → dedup →
-// seal → pack → upload → commit → confirm. Start reading at `Run::flow`.
+// seal → pack → upload → commit → departures → confirm. Start reading at `Run::flow`.
 //
 // Each stage is one file and one future. Bounded channels connect the stages and provide
 // backpressure, and the first error cancels them all. A stage waits only for a later stage or for
@@ -13,19 +13,18 @@
 // so do more processors (`Budget`).
 
 mod announcer;
-mod audit;
 mod blocks;
 mod bundle;
 pub mod checkpoint;
 pub mod chunker;
 mod cluster_view;
-mod collapse;
 pub mod commit;
 mod confirm;
 mod context;
 mod coverage;
 mod cutter;
 pub mod dedup;
+mod departures;
 pub(crate) mod disks;
 mod encryption;
 mod git_index;
@@ -63,7 +62,6 @@ pub mod unchanged;
 pub mod upload;
 mod upload_progress;
 mod verify;
-mod volumes;
 
 #[cfg(test)]
 mod tests;
@@ -76,7 +74,7 @@ use crate::error::{Error, Result};
 use crate::files::Source;
 use crate::format::path_list::{summarize, summary_root};
 use crate::format::scope::{Origin, Scope};
-use crate::format::snapshot::ACCEPTED_TAG;
+use crate::format::snapshot::{ACCEPTED_TAG, COLLAPSED_TAG};
 use crate::format::tree::{are_equal, is_same_node};
 use crate::format::{ChunkSource, SnapshotInfo, UnreadablePath};
 pub use crate::pattern::{BadPattern, Case, Pattern, PatternList};
@@ -89,7 +87,8 @@ use bundle::{Bundle, ParentFiles, SparseBundles};
 use checkpoint::Checkpoints;
 use chunker::Chunker;
 pub use context::Context;
-use coverage::Coverage;
+pub use departures::{Departed, OpenQuestion};
+use departures::{Departures, Predecessors};
 use disks::Disks;
 pub use farshore_core::catalogue::SnapshotKind;
 use farshore_core::catalogue::{Revision, SnapshotRecord};
@@ -99,8 +98,9 @@ use farshore_core::host::random;
 use farshore_core::id::{ChunkId, SessionId, SnapshotId};
 use farshore_core::limits::{BACKUP_RESUMPTIONS, SESSION_LEASE_MS};
 use farshore_core::os;
+use farshore_core::retention::lineage::Lineage;
 use farshore_core::retention::result::UNCONFIRMED_TAG;
-use farshore_core::retention::{BackupResult, ENCRYPTED_TAG};
+use farshore_core::retention::{BackupResult, ENCRYPTED_TAG, Question};
 use farshore_core::stripe::Coding;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -307,7 +307,7 @@ async fn attempt(
     let choose = parent::choose_as_of(ctx, options, group, extras.date_ms.unwrap_or(u64::MAX));
     let ((mut run, lease), parent) = tokio::try_join!(open, choose.map(Ok))?;
     run.keys_confirmed = extras.keys_confirmed;
-    run.indexes = parent.as_ref().ok().and_then(|(choice, _)| IndexCache::new(ctx, options, extras, choice));
+    run.indexes = parent.as_ref().ok().and_then(|choice| IndexCache::new(ctx, options, extras, choice));
     let report = Arc::get_mut(&mut run.report).expect("no stage has started");
     extras.incomplete.into_iter().for_each(|paths| report.collect_into(paths));
     let done = async { run.snapshot(group, parent?, extras, started.pages).await }.await;
@@ -380,13 +380,18 @@ impl<'a> Run<'a> {
     async fn snapshot(
         &self,
         group: [u8; 16],
-        (parent, parent_scope): (ParentChoice, Scope),
+        parent: ParentChoice,
         extras: Extras<'_>,
         pages: Option<Pages>,
     ) -> Result<Summary> {
+        let job_run = extras.job_run.cloned().unwrap_or_default();
+        let mut scope = self.begin_scope(extras).await;
+        let is_tracked = !self.is_copy(extras) && !self.options.dry_run;
+        let predecessors = match is_tracked {
+            true => Box::pin(Predecessors::load(self, &scope, &parent, &job_run)).await?,
+            false => Predecessors::default(),
+        };
         let ParentChoice { base, checkpoints: earlier, .. } = parent;
-        let mut coverage =
-            Coverage::begin(self, group, base.as_ref().zip(Some(parent_scope)), extras).await?;
         for UnreadablePath { path, why } in extras.without_data {
             self.report.unreadable(path, &std::io::Error::other(why.clone()));
         }
@@ -414,59 +419,73 @@ impl<'a> Run<'a> {
                 self.report.unreadable(&path, &error);
             }
         }
-        coverage.end(self).await;
+        if !self.is_copy(extras) {
+            self.end_scope(&mut scope);
+        }
         if let Some(system) = extras.system {
             system.verify(&self.ctx.host).await?;
             system.live().retain(|path| self.report.note_live(path));
-            coverage.add_system(self, system);
-        }
-        let job_run = extras.job_run.cloned().unwrap_or_default();
-        if coverage.needs_audit() && !self.options.dry_run {
-            let trees = self.new_trees(list.as_mut()).await;
-            Box::pin(coverage.audit(self, &job_run, root, trees)).await;
+            self.add_system(&mut scope, system, base.as_ref().map(|base| &base.scope));
         }
         if self.options.skip_if_unchanged && self.ctx.own_list.is_some() {
             self.report.event(Event::Notice {
                 text: "saving a snapshot even if nothing changed: a put-only key cannot check that the previous one still exists",
             });
         }
+        let trees = self.new_trees(list.as_mut()).await;
+        let (described, degraded_packs) = self.describe(root, base.as_ref(), scan_start_ms);
+        let mut info = described.clone();
+        let mut departures =
+            Departures::new(self, (&described, &scope), &job_run, trees.clone(), list.as_mut());
+        Box::pin(departures.check_questions(&predecessors)).await?;
+        let has_flaw = extras.is_incomplete || extras.system.is_some_and(|system| !system.live().is_empty());
+        mark_incomplete(&mut info, has_flaw || !departures.departed.questions.is_empty());
         let unchanged = match &base {
             // A put-only key cannot check that its last snapshot still exists.
             Some(base) if self.options.skip_if_unchanged && self.ctx.own_list.is_none() => {
-                self.is_unchanged(base, self.new_trees(list.as_mut()).await, root).await
+                base.info.result() == info.result()
+                    && (!is_tracked || base.can_stand_for(&scope))
+                    && self.is_unchanged(base, trees, root).await
             }
-            _ => false,
+            _ => {
+                drop(trees);
+                false
+            }
         };
-        let (mut info, degraded_packs) = self.describe(root, base.as_ref(), scan_start_ms);
-        if extras.is_incomplete || extras.system.is_some_and(|system| !system.live().is_empty()) {
-            info.tags.extend(BackupResult::Incomplete.tag().map(String::from));
-        }
-        // The parent cannot stand for a backup with another result.
-        let unchanged = unchanged
-            && base
-                .as_ref()
-                .is_some_and(|base| base.info.result() == info.result() && coverage.is_unchanged(&base.info));
+        let mut summary = Summary {
+            snapshot: None,
+            info: described.clone(),
+            committed_ms: 0,
+            scheme: self.scheme(),
+            degraded_packs,
+            under_target: 0,
+            departed: Departed::default(),
+        };
         if self.options.dry_run || unchanged {
             checkpoints.give_up().await;
-            return Ok(Summary {
-                snapshot: None,
-                info,
-                committed_ms: 0,
-                scheme: self.scheme(),
-                degraded_packs,
-                under_target: 0,
-            });
+            return Ok(Summary { info, departed: departures.departed, ..summary });
         }
         let id = SnapshotId(random(&*self.ctx.host.entropy));
         let added_bytes = if earlier.is_empty() { Some(info.stats.data_added) } else { None };
-        if self.looks_encrypted(group, base, root, added_bytes).await {
-            info.tags.push(ENCRYPTED_TAG.into());
+        let clean = self.looks_encrypted(group, base, root, added_bytes).await;
+        Box::pin(departures.secure(&predecessors, clean.as_ref())).await?;
+        mark_incomplete(&mut info, !departures.departed.questions.is_empty());
+        info.tags.extend(clean.map(|_| ENCRYPTED_TAG.into()));
+        info.tags.extend(departures.raised.contains(&Question::Collapsed).then(|| COLLAPSED_TAG.into()));
+        let lineage = match is_tracked {
+            true => departures.lineage(),
+            // Nothing compares a copy, so only the gaps of an earlier release hold other snapshots.
+            false => Lineage { is_compared: scope.fillers.is_empty(), ..Lineage::default() },
+        };
+        let unsettled;
+        (summary.departed, unsettled) = departures.finish();
+        if is_tracked {
+            scope.questions = Some(unsettled);
         }
         let revision = extras.date_ms.map(|date_ms| Revision::Dated { date_ms, forget: None });
-        let scope = coverage.finish(self, &mut info).await;
         let mut labelled = info.clone();
         labelled.tags.extend(job_run.will_report.then(|| UNCONFIRMED_TAG.into()));
-        let record = record(self.ctx, id, &labelled, extras.attachment, &scope)?;
+        let record = record(self.ctx, id, &labelled, extras.attachment, &scope, lineage)?;
         let committed = self.commit(record, &tracker, checkpoints.last(), revision).await?;
         checkpoints.clear(&earlier).await;
         if let Some(indexes) = &self.indexes {
@@ -476,14 +495,7 @@ impl<'a> Run<'a> {
             self.report_cache_error(list.finish_with(&id, &info, &scope).await);
         }
         let SnapshotCommitted { committed_ms, under_target } = committed;
-        Ok(Summary {
-            snapshot: Some(id),
-            info,
-            committed_ms,
-            scheme: self.scheme(),
-            degraded_packs,
-            under_target,
-        })
+        Ok(Summary { snapshot: Some(id), info, committed_ms, scheme: self.scheme(), under_target, ..summary })
     }
 
     /// Reads the tree that this run has stored.
@@ -723,6 +735,12 @@ impl<'a> Run<'a> {
             Err(unexported @ Error::BelowFloor(_)) => Err(unexported),
             Err(denied) => Err(Error::Disputed { snapshot: id, why: denied.to_string() }),
         }
+    }
+}
+
+fn mark_incomplete(info: &mut SnapshotInfo, is_incomplete: bool) {
+    if is_incomplete && info.result() == BackupResult::Good {
+        info.tags.extend(BackupResult::Incomplete.tag().map(String::from));
     }
 }
 

@@ -1,5 +1,6 @@
 //! What a backup is asked to do, and what it has done.
 
+use super::departures::Departed;
 use super::parent::Trust;
 use super::report::Gaps;
 use super::rules::{Exclude, Rules};
@@ -49,6 +50,9 @@ pub struct Options {
     /// The paths are disks or disk images. They get fixed-size chunks and are read regardless of
     /// their timestamps.
     pub image: bool,
+    /// How long the files that have left since the last backup stay, in milliseconds. The default is that of the
+    /// repository's retention policy, or else [`farshore_core::limits::KEEP_DELETED_MS`].
+    pub keep_deleted_ms: Option<u64>,
     /// Read, chunk and count, but store nothing.
     pub dry_run: bool,
 }
@@ -73,6 +77,7 @@ impl Default for Options {
             gaps: Gaps::default(),
             skip_if_unchanged: false,
             image: false,
+            keep_deleted_ms: None,
             dry_run: false,
         }
     }
@@ -83,12 +88,9 @@ impl Default for Options {
 pub struct JobRun {
     /// Whether the agent will report the result of the run, so that the snapshot is unconfirmed until then.
     pub will_report: bool,
-    /// The user has given up what this snapshot of the job has left out.
-    pub given_up: Option<SnapshotId>,
-    /// The patterns that the job itself has, if it has [exclude files](Self::exclude_files) too.
+    /// The patterns that the job itself has, if others come from exclude files. A change in such a file is no
+    /// change of the job.
     pub own_excludes: Option<Vec<Exclude>>,
-    /// The files from which its other patterns come. A change in one is no change of the job.
-    pub exclude_files: Vec<Vec<u8>>,
     /// Where a put-only key keeps its record of the job's last snapshot. A cache could be deleted.
     pub state_dir: Option<std::path::PathBuf>,
     /// The own time of the job's last snapshot, which shows whether that record is lost or outdated.
@@ -122,4 +124,6 @@ pub struct Summary {
     /// All degraded packs that the snapshot needs, including reused ones. If the snapshot was
     /// skipped as unchanged, those of its parent.
     pub under_target: u32,
+    /// What has left since the last backup of its job, or of its paths.
+    pub departed: Departed,
 }

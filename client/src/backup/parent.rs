@@ -24,6 +24,8 @@ pub struct ParentSnapshot {
     pub id: SnapshotId,
     /// Its decrypted description.
     pub info: SnapshotInfo,
+    /// Its scope.
+    pub scope: Scope,
 }
 
 impl ParentSnapshot {
@@ -41,6 +43,8 @@ pub struct ParentChoice {
     pub checkpoints: Vec<SnapshotId>,
     /// When the last full backup of this host and these paths began, in Unix milliseconds, or 0.
     pub full_ms: u64,
+    /// The snapshots of this host and these paths that wait for a backup to compare them.
+    pub uncompared: Vec<SnapshotId>,
 }
 
 /// Chooses the parent snapshot, and finds the checkpoints left for this host and these paths.
@@ -50,25 +54,24 @@ pub struct ParentChoice {
 /// be decrypted is skipped. A put-only key cannot list snapshots, so it uses the last backup in its
 /// tree cache.
 pub(crate) async fn choose(ctx: &Context, options: &Options, group: [u8; 16]) -> Result<ParentChoice> {
-    Ok(choose_as_of(ctx, options, group, u64::MAX).await?.0)
+    choose_as_of(ctx, options, group, u64::MAX).await
 }
 
-/// Like [`choose`], but prefers snapshots up to `date_ms`, so that each imported snapshot builds on the last. Also
-/// returns the parent's scope.
+/// Like [`choose`], but prefers snapshots up to `date_ms`, so that each imported snapshot builds on the last.
 pub(super) async fn choose_as_of(
     ctx: &Context,
     options: &Options,
     group: [u8; 16],
     date_ms: u64,
-) -> Result<(ParentChoice, Scope)> {
+) -> Result<ParentChoice> {
     if let Some(own_list) = &ctx.own_list {
         let base = if options.kind != SnapshotKind::Full { own_list.base() } else { None };
         let full = base.as_ref().filter(|base| base.info.kind == SnapshotKind::Full);
         let full_ms = full.map_or(0, |full| full.info.scan_start_ms);
-        return Ok((ParentChoice { base, checkpoints: Vec::new(), full_ms }, own_list.scope()));
+        return Ok(ParentChoice { base, checkpoints: Vec::new(), full_ms, uncompared: Vec::new() });
     }
     let fits = |s: &SnapshotRecord| match (options.kind, options.parent) {
-        _ if s.label.partial => false,
+        _ if !s.label.is_backup() => false,
         (SnapshotKind::Full, _) => false,
         (_, Parent::Snapshot(id)) => s.id == id,
         (SnapshotKind::Differential, _) if s.kind != SnapshotKind::Full => false,
@@ -79,8 +82,8 @@ pub(super) async fn choose_as_of(
         }
     };
     let mut checkpoints = Vec::new();
+    let mut uncompared = Vec::new();
     let mut full = None::<SnapshotRecord>;
-    let mut scope = Scope::default();
     let mut newest = None::<(Rank, ParentSnapshot)>;
     let mut broken = None::<(Rank, Error)>;
     let list = |after| {
@@ -103,6 +106,10 @@ pub(super) async fn choose_as_of(
             {
                 full = Some(snapshot.clone());
             }
+            let lineage = snapshot.label.lineage();
+            if snapshot.group == group && lineage.chain.is_some() && !lineage.is_compared {
+                uncompared.push(snapshot.id);
+            }
             let own_ms = dates.of(snapshot.id, snapshot.committed_ms);
             let id = snapshot.id;
             let at = (own_ms <= date_ms, own_ms, snapshot.committed_ms);
@@ -110,10 +117,7 @@ pub(super) async fn choose_as_of(
                 continue;
             }
             match SnapshotInfo::open_record(&ctx.keys, &snapshot) {
-                Ok((info, _, own)) => {
-                    newest = Some((at, ParentSnapshot { id, info }));
-                    scope = own;
-                }
+                Ok((info, _, scope)) => newest = Some((at, ParentSnapshot { id, info, scope })),
                 Err(error) if broken.as_ref().is_none_or(|(last, _)| *last < at) => {
                     broken = Some((at, error));
                 }
@@ -136,7 +140,9 @@ pub(super) async fn choose_as_of(
         (None, Parent::Snapshot(id)) if options.kind != SnapshotKind::Full && broken.is_none() => {
             Err(Error::SnapshotMissing(id.to_string()))
         }
-        (newest, _) => Ok((ParentChoice { base: newest.map(|(_, base)| base), checkpoints, full_ms }, scope)),
+        (newest, _) => {
+            Ok(ParentChoice { base: newest.map(|(_, base)| base), checkpoints, full_ms, uncompared })
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use super::lease::Lease;
 use super::read::BudgetedChunk;
 use super::scan::{Reread, Step};
 use super::tracker::ChunkTracker;
+use super::tree_cache::TreeCacheWriter;
 use super::{CHUNKS_WAITING, Context, Options, Run, STEPS_WAITING, confirm, data_budget};
 use crate::error::{Error, Result};
 use crate::files::source::join;
@@ -31,7 +32,7 @@ pub(crate) struct Draft {
     pub gaps: Vec<UnreadablePath>,
     /// Whether a pack of this session is degraded.
     pub is_degraded: bool,
-    tracker: ChunkTracker,
+    pub(super) tracker: ChunkTracker,
 }
 
 /// A write session. Nothing that is stored from now on is collected before it is closed.
@@ -69,14 +70,13 @@ impl<'a> Replay<'a> {
 
     /// Stores an edited copy of the tree at `root`. What cannot be read becomes a gap.
     pub async fn build(&self, root: ChunkId, edit: Edit<'_>) -> Result<Draft> {
-        let (root, mut tracker) = self.flow(root, edit).await?;
-        let (stats, gaps, degraded) = self.run.report.close();
-        if stats.unreadable > self.run.options.gaps.count && !self.run.options.dry_run {
+        let mut draft = self.run.replay(root, edit, None).await?;
+        if draft.stats.unreadable > self.run.options.gaps.count && !self.run.options.dry_run {
             // The surviving chunks of lost files are in the live set, and would stay forever.
-            let again = self.flow(root, &|_, entry| Some(entry)).await?;
-            tracker = if again.0 == root { again.1 } else { tracker };
+            let again = self.run.replay(draft.root, &|_, entry| Some(entry), None).await?;
+            draft.tracker = if again.root == draft.root { again.tracker } else { draft.tracker };
         }
-        Ok(Draft { root, stats, gaps, is_degraded: degraded > 0, tracker })
+        Ok(draft)
     }
 
     /// Records the draft's snapshot, and confirms that it can be restored.
@@ -90,17 +90,27 @@ impl<'a> Replay<'a> {
         self.run.commit(record, &draft.tracker, None, Some(revision)).await?;
         confirm::restorable(&self.run, id, &[]).await.map(drop)
     }
+}
 
-    async fn flow(&self, root: ChunkId, edit: Edit<'_>) -> Result<(ChunkId, ChunkTracker)> {
-        let parent = ParentFiles::new(self.run.ctx, None);
+impl Run<'_> {
+    /// Stores an edited copy of the tree at `root`, and closes the report.
+    pub(super) async fn replay(
+        &self,
+        root: ChunkId,
+        edit: Edit<'_>,
+        list: Option<&mut TreeCacheWriter>,
+    ) -> Result<Draft> {
+        let parent = ParentFiles::new(self.ctx, None);
         let tracker = ChunkTracker::default();
         let (out, steps) = mpsc::channel(STEPS_WAITING);
-        let save = Box::pin(self.run.save(steps, &parent, &tracker, None));
-        Ok((tokio::try_join!(self.walk(root, edit, out), save)?.1, tracker))
+        let save = Box::pin(self.save(steps, &parent, &tracker, list));
+        let (_, root) = tokio::try_join!(self.walk(root, edit, out), save)?;
+        let (stats, gaps, degraded) = self.report.close();
+        Ok(Draft { root, stats, gaps, is_degraded: degraded > 0, tracker })
     }
 
     async fn walk(&self, root: ChunkId, edit: Edit<'_>, out: mpsc::Sender<Step>) -> Result<()> {
-        let entries = |root| DirIter::new(self.run.ctx.chunks.clone(), root);
+        let entries = |root| DirIter::new(self.ctx.chunks.clone(), root);
         let mut open = vec![(b"/".to_vec(), entries(root))];
         let _ = out.send(Step::Enter { name: Vec::new(), meta: Meta::default(), was: None }).await;
         while let Some((dir, rest)) = open.last_mut() {
@@ -120,7 +130,7 @@ impl<'a> Replay<'a> {
             };
             let _ = out.send(step).await;
         }
-        self.run.report.event(Event::ScanDone);
+        self.report.event(Event::ScanDone);
         Ok(())
     }
 
@@ -141,7 +151,7 @@ impl<'a> Replay<'a> {
                     }
                 }
                 Err(lost @ (Error::Unreadable { .. } | Error::Corrupt { .. })) => {
-                    self.run.report.unreadable(dir, &io::Error::other(lost));
+                    self.report.unreadable(dir, &io::Error::other(lost));
                 }
                 Err(error) => return Err(error),
             }
@@ -150,7 +160,7 @@ impl<'a> Replay<'a> {
 
     fn leaf(&self, path: Vec<u8>, entry: Entry) -> Step {
         let stat = Stat { kind: entry.node.kind(), meta: entry.meta.clone() };
-        self.run.report.found(&stat);
+        self.report.found(&stat);
         let Node::File { .. } = entry.node else { return Step::Other(entry) };
         Step::Same { path, reread: Box::new(Reread { name: entry.name.clone(), stat, was: None }), entry }
     }

@@ -4,12 +4,12 @@
 use super::Options;
 use super::encryption::Observer;
 use super::incomplete::{Found, IncompletePaths};
+use crate::backup::rules::Rule;
 use crate::files::accounts::{AccountId, in_acls};
 use crate::files::source::join;
 use crate::files::{Meta, Stat};
-use crate::format::scope::Rule;
 use crate::format::{SnapshotInfo, SnapshotStats, UnreadablePath};
-use crate::paths::{BoundedPaths, PathMap, is_within};
+use crate::paths::{BoundedPaths, is_within};
 use crate::progress::{Change, Event, Progress};
 use farshore_core::id::sum_parts;
 use std::collections::{BTreeMap, BTreeSet};
@@ -100,9 +100,6 @@ impl Report {
     pub(super) fn amount(&self, path: &[u8]) -> [u64; 2] {
         self.lock().watched.iter().find(|(watched, _)| watched == path).map_or([0; 2], |(_, amount)| *amount)
     }
-    pub(super) fn has_gap_at(&self, path: &[u8]) -> bool {
-        self.lock().unreadable.iter().any(|gap| is_within(path, &gap.path))
-    }
     /// Records a path that a rule other than a pattern leaves out.
     pub(super) fn left_out(&self, path: Vec<u8>, rule: Rule) {
         let mut inner = self.lock();
@@ -111,18 +108,11 @@ impl Report {
     }
     /// The rule that has left out exactly this path, or its contents.
     pub(super) fn rule_at(&self, path: &[u8]) -> Option<Rule> {
-        self.lock().rules.get(&sum_parts(&[path])).copied()
-    }
-    /// Whether such a rule may have left out something at, above or below a path.
-    pub(super) fn may_omit(&self, path: &[u8]) -> bool {
-        self.lock().left_out.overlaps(path)
+        self.lock().rules.get(&sum_parts(&[path])).cloned()
     }
     /// The paths that were left out, and the directories that have more of them than fit.
     pub(super) fn list_left_out(&self) -> [Vec<Vec<u8>>; 2] {
         [false, true].map(|merged| self.lock().left_out.list(merged))
-    }
-    pub(super) fn gaps(&self) -> PathMap {
-        PathMap::of(self.lock().unreadable.iter().map(|gap| &gap.path))
     }
     /// Records a path that no file system snapshot has covered. False if no file was saved from it.
     pub(super) fn note_live(&self, path: &[u8]) -> bool {
@@ -130,7 +120,7 @@ impl Report {
         if let Some(paths) = self.incomplete.as_ref()
             && has_files
         {
-            paths.note(path, Some("not from a file system snapshot, only live"), false);
+            paths.note(path, Some("not from a file system snapshot, only live"));
         }
         has_files
     }
@@ -144,7 +134,7 @@ impl Report {
     /// Records a file that changed while it was read.
     pub(super) fn inconsistent(&self, path: &[u8]) {
         self.count(|stats| stats.inconsistent += 1);
-        self.incomplete.iter().for_each(|paths| paths.note(path, None, false));
+        self.incomplete.iter().for_each(|paths| paths.note(path, None));
     }
     /// Whether a path was requested, or is an ancestor of a requested one.
     fn is_needed(&self, path: &[u8]) -> bool {
@@ -173,13 +163,7 @@ impl Report {
             self.lock().shrunk.extend(of.cloned());
             return self.progress.event(Event::Gone { path });
         }
-        self.gap(path, &why.to_string(), false);
-    }
-    /// Records a path that an earlier backup has saved, and that this one leaves out without the user's word.
-    pub(super) fn withheld(&self, path: &[u8], why: &str) {
-        self.gap(path, why, true);
-    }
-    fn gap(&self, path: &[u8], why: &str, is_left_out: bool) {
+        let why = &why.to_string();
         let mut inner = self.lock();
         let Inner { stats, unreadable, used_bytes, known, .. } = &mut *inner;
         if known.contains(path) {
@@ -188,12 +172,8 @@ impl Report {
         stats.unreadable = stats.unreadable.saturating_add(1);
         SnapshotInfo::note_unreadable(unreadable, used_bytes, path, why);
         drop(inner);
-        self.incomplete.iter().for_each(|paths| paths.note(path, Some(why), is_left_out));
+        self.incomplete.iter().for_each(|paths| paths.note(path, Some(why)));
         self.progress.event(Event::Problem { path, why });
-    }
-    /// Records that the job has a snapshot for which this backup cannot account.
-    pub(crate) fn unaudited(&self) {
-        self.incomplete.iter().for_each(|paths| paths.found().is_unaudited = true);
     }
     /// Takes the requested paths below which an entry vanished during the backup.
     pub(crate) fn take_shrunk_paths(&self) -> BTreeSet<Vec<u8>> {

@@ -6,13 +6,38 @@ use super::ignores::read_start;
 use crate::error::Result;
 use crate::files::source::join;
 use crate::files::{FileKind, Source, Stat};
-use crate::format::scope::Rule;
 use crate::pattern::{BadPattern, Case, Pattern, PatternList, names};
-use farshore_core::id::sum_parts;
-use std::collections::BTreeSet;
+use std::borrow::Cow;
+use std::sync::Arc;
 
 /// Maximum length of a marker file's header.
 pub const MARKER_BYTES_MAX: usize = 4 << 10;
+
+/// Why a backup leaves out a path that no pattern excludes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Rule {
+    Size,
+    Marker,
+    /// With the path of that file.
+    IgnoreFile(Arc<str>),
+    Boundary,
+    /// A kernel file system, which has no data to lose.
+    Kernel,
+    Own,
+}
+
+impl Rule {
+    /// Why a file that was saved before is not saved now.
+    pub(super) fn describe(&self) -> Cow<'static, str> {
+        Cow::Borrowed(match self {
+            Rule::Size => "it has grown beyond --exclude-larger-than",
+            Rule::Marker => "a marker file now leaves it out",
+            Rule::IgnoreFile(file) => return format!("{file} now leaves it out").into(),
+            Rule::Boundary | Rule::Kernel => "it is on another file system now",
+            Rule::Own => "it now looks like one of Farshore's own stores",
+        })
+    }
+}
 
 /// One exclude pattern. Later patterns win, and a leading `!` re-includes what an earlier one
 /// excluded.
@@ -86,28 +111,12 @@ impl Rules {
         matches!((self.larger_than, &stat.kind), (Some(limit), FileKind::File { size }) if *size > limit)
     }
 
-    /// The rules other than patterns, as a job's snapshot records them.
-    pub(crate) fn fingerprints(&self, exclude_files: &[Vec<u8>]) -> BTreeSet<(u8, u64)> {
-        let named = |rule, parts: &[&[u8]]| (rule, u64::from_le_bytes(sum_parts(parts)));
-        let all = (self.larger_than.map(|limit| (Rule::Size, limit)).into_iter())
-            .chain(self.one_file_system.then_some((Rule::Boundary, 0)))
-            .chain(self.markers.iter().map(|marker| named(Rule::Marker, &[&marker.name, &marker.header])))
-            .chain(self.ignore_files.iter().map(|name| named(Rule::IgnoreFile, &[name])))
-            .chain(exclude_files.iter().map(|name| named(Rule::ExcludeFile, &[name])));
-        all.map(|(rule, value)| (rule as u8, value)).collect()
-    }
-
     /// Whether an entry is excluded by its size or by an inherited gitignore-style file.
     pub fn leave_out(&self, path: &[u8], stat: &Stat, inherited: &Inherited) -> bool {
         self.is_too_large(stat) || inherited.ignores(path, stat.kind == FileKind::Dir)
     }
 
-    /// The name of a directory's marker file, if it has one.
-    pub(crate) async fn marker(&self, source: &dyn Source, dir: &[u8]) -> Option<Vec<u8>> {
-        self.find_marker(source, dir).await.ok().flatten()
-    }
-
-    /// Like [`Self::marker`]; an error if no marker was found and one could not be read.
+    /// The name of a directory's marker file, if it has one. An error if none was found and one could not be read.
     pub(super) async fn find_marker(&self, source: &dyn Source, dir: &[u8]) -> Result<Option<Vec<u8>>> {
         let mut outcome = Ok(None);
         for marker in &self.markers {

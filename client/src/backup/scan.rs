@@ -4,10 +4,10 @@
 use super::listing::{Found, Page, Pages};
 use super::parent::{ParentSnapshot, Trust, is_same};
 use super::report::Report;
+use crate::backup::rules::Rule;
 use crate::error::{Error, Result};
 use crate::files::own::Sightings;
 use crate::files::{FileKind, Meta, Source, Stat};
-use crate::format::scope::Rule;
 use crate::format::{ChunkSource, Content, DirIter, Entry, Node};
 use crate::progress::Event;
 use farshore_core::id::{ChunkId, Ordinal};

@@ -1,8 +1,9 @@
 //! The local tree cache of a put-only client, which cannot read its snapshots back from the
 //! cluster.
 //!
-//! It stores the tree chunks of the last snapshot, and the next backup uses them as its parent. The
-//! cache is only an optimization: if it is lost or damaged, files are read again and deduplicated.
+//! It stores the tree chunks of the last snapshot and of its unsettled questions, and the next backup
+//! compares with them. If it is lost or damaged, files are read again and deduplicated, and that
+//! snapshot stays.
 //!
 //! ```text
 //! `FarList` 1 | sealed tree chunks | rows: chunk id 32, offset 8, length 4 | snapshot id 32
@@ -16,7 +17,9 @@ use crate::crypto::{PutKeys, RepoKeys, checksum};
 use crate::error::{Error, Result};
 use crate::files::{FileTime, Meta, ReadAt, RealTarget, RelPath, Target, TargetFile, WriteMode};
 use crate::format::scope::Scope;
-use crate::format::{ChunkSource, Compression, Content, ContentIter, NewChunk, Sealer, SnapshotInfo, unseal};
+use crate::format::{
+    ChunkSource, Compression, Content, ContentIter, DirIter, NewChunk, Sealer, SnapshotInfo, unseal,
+};
 use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_core::catalogue::PackKind;
@@ -45,7 +48,6 @@ pub struct TreeCache {
     /// The cache file's directory and name. `None` if there is no usable cache directory.
     location: Option<(RealTarget, RelPath)>,
     last: Option<(ParentSnapshot, ChunkFile)>,
-    last_scope: Scope,
 }
 
 impl TreeCache {
@@ -69,13 +71,7 @@ impl TreeCache {
         repo: RepoId,
         places: &[(&Path, [u8; 16])],
     ) -> (Self, Option<String>) {
-        let mut list = TreeCache {
-            host,
-            keys: keys.local(repo),
-            location: None,
-            last: None,
-            last_scope: Scope::default(),
-        };
+        let mut list = TreeCache { host, keys: keys.local(repo), location: None, last: None };
         if places.is_empty() {
             return (
                 list,
@@ -125,15 +121,7 @@ impl TreeCache {
         self.last.as_ref().map(|(base, _)| base.clone())
     }
 
-    pub(super) fn scope(&self) -> Scope {
-        self.last_scope.clone()
-    }
-
-    async fn read(
-        &mut self,
-        dir: &RealTarget,
-        path: &RelPath,
-    ) -> Result<Option<(ParentSnapshot, ChunkFile)>> {
+    async fn read(&self, dir: &RealTarget, path: &RelPath) -> Result<Option<(ParentSnapshot, ChunkFile)>> {
         let failed = |e| Error::local("read it", e);
         let existing = dir.look(std::slice::from_ref(path)).await.pop();
         let existing = existing.unwrap_or(Ok(None)).map_err(failed)?;
@@ -144,9 +132,8 @@ impl TreeCache {
         let Tail { places, snapshot, sealed } =
             tail.ok_or_else(|| Error::corrupt("it", "its end is damaged"))?;
         let (info, _, scope) = SnapshotInfo::open_with_scope(&self.keys, &snapshot, &sealed)?;
-        self.last_scope = scope;
         let chunk_file = ChunkFile { host: self.host.clone(), keys: self.keys.clone(), places, file };
-        Ok(Some((ParentSnapshot { id: snapshot, info }, chunk_file)))
+        Ok(Some((ParentSnapshot { id: snapshot, info, scope }, chunk_file)))
     }
 
     /// Starts writing a new cache, if there is a cache directory. It replaces the old one when it
@@ -289,14 +276,32 @@ impl TreeCacheWriter {
         }
     }
 
+    /// Copies the directories of another tree from the old cache.
+    pub(super) async fn keep_tree(&mut self, root: ChunkId) -> Result<()> {
+        let mut dirs = vec![root];
+        while let Some(dir) = dirs.pop() {
+            let mut entries = DirIter::new(self.last.clone(), dir);
+            while let Some(entry) = entries.next().await? {
+                dirs.extend(entry.node.dir());
+            }
+            self.copy_nodes(entries.into_visited()).await?;
+        }
+        Ok(())
+    }
+
+    async fn copy_nodes(&mut self, ids: Vec<ChunkId>) -> Result<()> {
+        for id in ids {
+            let plain = self.last.chunk(&id).await?;
+            self.add(&NewChunk { id, kind: PackKind::Tree, plain }).await;
+        }
+        Ok(())
+    }
+
     async fn copy(&mut self, content: &Content) -> Result<()> {
         let mut chunks = ContentIter::new(self.last.clone(), content);
         loop {
             let next = chunks.next().await?;
-            for id in chunks.take_visited() {
-                let plain = self.last.chunk(&id).await?;
-                self.add(&NewChunk { id, kind: PackKind::Tree, plain }).await;
-            }
+            self.copy_nodes(chunks.take_visited()).await?;
             if next.is_none() {
                 return Ok(());
             }

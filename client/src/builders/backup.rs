@@ -116,8 +116,6 @@ pub struct BackupReport {
     pub group: Option<[u8; 16]>,
     /// Whether the snapshot is unconfirmed until its job reports a success.
     pub is_unconfirmed: bool,
-    /// Whether a put-only key has lacked the list of its job's last snapshot.
-    pub is_unaudited: bool,
 }
 
 impl Backup {
@@ -366,8 +364,12 @@ impl Backup {
         }
         let gap =
             info.unreadable.first().map(|gap| format!("{}: {}", String::from_utf8_lossy(&gap.path), gap.why));
-        let cause =
-            gap.or(freeze_error).or(fs_snapshot_error).map(|cause| format!("; {cause}")).unwrap_or_default();
+        let cause = gap
+            .or(summary.departed.questions.first().map(ToString::to_string))
+            .or(freeze_error)
+            .or(fs_snapshot_error)
+            .map(|cause| format!("; {cause}"))
+            .unwrap_or_default();
         Err(Error::CheckFailed(format!(
             "the backup is incomplete, with {} unreadable and {} changing paths{cause}",
             info.stats.unreadable, info.stats.inconsistent
@@ -391,7 +393,17 @@ impl Backup {
             ..Extras::default()
         };
         let report = |access: &Access, summary: Summary| {
-            let (listed, is_unaudited) = incomplete.take();
+            let mut listed = std::mem::take(&mut incomplete.found().listed);
+            let unsaved = summary
+                .departed
+                .questions
+                .iter()
+                .filter(|one| !one.question.is_damage() && !one.is_unreadable);
+            listed.extend(unsaved.flat_map(|one| one.paths.clone()).map(|(path, why)| IncompletePath {
+                path,
+                error: Some(why),
+                is_left_out: true,
+            }));
             BackupReport {
                 group: access
                     .whole()
@@ -405,7 +417,6 @@ impl Backup {
                 freeze_error: None,
                 fs_snapshot_error: None,
                 incomplete: listed,
-                is_unaudited,
             }
         };
         let is_local = self.disks.is_none() && self.source.is_none() && self.stream.is_none();

@@ -15,7 +15,7 @@ use crate::paths::PathMap;
 use crate::pattern::Pattern;
 use crate::progress::{Event, Progress, Silent};
 use crate::restore::{Select, Summary};
-use crate::snapshot_index::{LastState, Part, Remark, RemarkKind, SnapshotIndex, Wanted};
+use crate::snapshot_index::{LastState, Part, Remark, RemarkKind, Role, SnapshotIndex, Wanted};
 use farshore_core::host::compute;
 use farshore_core::id::SnapshotId;
 use farshore_core::os::{self, MetadataExt};
@@ -81,6 +81,12 @@ impl MachineRestore {
     /// Uses only the snapshots that began before this time, in Unix milliseconds.
     pub fn before(mut self, time_ms: u64) -> Self {
         self.wanted.before_ms = Some(time_ms);
+        self
+    }
+
+    /// Also restores the files that have left a job and are still kept; see [`Repository::with_deleted`].
+    pub fn with_deleted(mut self) -> Self {
+        self.wanted.with_deleted = true;
         self
     }
 
@@ -411,7 +417,8 @@ impl MachinePlan {
         let select = self.select.compile();
         lost.retain(|path| RelPath::from_path(path).is_ok_and(|path| select.admits(&path)));
         let repository = self.repository();
-        for part in self.state.parts.clone() {
+        // The files that have left have no older version to try.
+        for part in self.state.parts.clone().into_iter().filter(|part| part.role != Role::Departed) {
             let mut include = Vec::new();
             for path in &lost {
                 let is_missing =

@@ -2,11 +2,10 @@
 
 use super::rename::Rename;
 use crate::backup::listing::{Found, Pages};
+use crate::backup::rules::Rule;
 use crate::backup::{Options, Rules};
-use crate::drops::Dropped;
 use crate::error::Result;
 use crate::files::{FileKind, RealSource, Source};
-use crate::format::scope::Rule;
 use crate::paths::ancestors;
 use crate::pattern::{Pattern, names};
 use crate::progress::Silent;
@@ -59,7 +58,7 @@ pub struct Preview {
     /// The largest of those, and the first that are not measured.
     pub left_out: Vec<LeftOut>,
     /// All of those.
-    pub omitted: Vec<Dropped>,
+    pub omitted: Vec<Portion>,
     /// The number of paths that cannot be read.
     pub unreadable_count: u64,
     /// The first of those, each with its cause.
@@ -181,7 +180,7 @@ impl Preview {
         self.left_out_count = omissions.len() as u64;
         for path in omissions.keys() {
             let (files, bytes) = sizes.get(path).map_or((0, 0), |size| (size.files, size.bytes));
-            self.omitted.push(Dropped { path: path.clone(), files, bytes });
+            self.omitted.push(Portion { path: path.clone(), files, bytes });
         }
         self.excluded.files = sizes.values().map(|size| size.files).sum();
         self.excluded.bytes = farshore_core::units::total(sizes.values().map(|size| size.bytes));
@@ -190,17 +189,17 @@ impl Preview {
         let unmeasured = omissions.keys().filter(|path| !sizes.contains_key(*path));
         let unmeasured = unmeasured.map(|path| Portion { path: path.clone(), ..Portion::default() });
         for portion in largest.into_iter().take(NAMED_MAX).chain(unmeasured.take(NAMED_MAX)) {
-            let why = describe(&portion.path, omissions[&portion.path], patterns);
+            let why = describe(&portion.path, omissions[&portion.path].as_ref(), patterns);
             self.left_out.push(LeftOut { is_measured: sizes.contains_key(&portion.path), why, portion });
         }
     }
 }
 
-fn describe(path: &[u8], rule: Option<Rule>, patterns: &[Pattern]) -> String {
+fn describe(path: &[u8], rule: Option<&Rule>, patterns: &[Pattern]) -> String {
     match rule {
         Some(Rule::Size) => "--exclude-larger-than".into(),
         Some(Rule::Marker) => "a marker file".into(),
-        Some(Rule::IgnoreFile) => "an ignore file".into(),
+        Some(Rule::IgnoreFile(_)) => "an ignore file".into(),
         Some(Rule::Own) => "Farshore's own files".into(),
         Some(_) => "another file system".into(),
         None => {

@@ -30,14 +30,15 @@ pub(super) async fn check(
     let mut needs_repair = false;
     let mut intact = BTreeSet::new();
     let mut reported = BTreeSet::new();
-    let listing = snapshots(context.api.as_ref(), &context.ring, &Filter::default()).await?;
-    for Unreadable { id, why, .. } in listing.unreadable {
+    let mut listing = snapshots(context.api.as_ref(), &context.ring, &Filter::default()).await?;
+    for Unreadable { id, why, .. } in std::mem::take(&mut listing.unreadable) {
         report.snapshots += 1;
         progress.event(Event::Problem { path: b"/", why: &why });
         report.broken.push(BrokenSnapshot { id, problems: vec![(b"/".to_vec(), why)], count: 1 });
     }
-    for snapshot in listing.snapshots {
-        report.snapshots += 1;
+    for snapshot in listing.with_departures() {
+        let counted = u64::from(!snapshot.info.is_departure());
+        report.snapshots += counted;
         let mut first = SnapshotWalk::new(context, facts, &intact);
         first.snapshot(&snapshot, report).await?;
         let SnapshotWalk { visited, found, count, uses_other_form, .. } = first;
@@ -49,7 +50,7 @@ pub(super) async fn check(
         // A snapshot that was forgotten during the check no longer needs its data.
         let listed = records(context.api.as_ref(), context.ring.keys().repo(), false).await?;
         if !listed.iter().any(|(record, _)| record.id == snapshot.id) {
-            report.snapshots -= 1;
+            report.snapshots -= counted;
             continue;
         }
         if count > found.len() as u64 {

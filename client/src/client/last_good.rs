@@ -3,9 +3,11 @@
 use super::Client;
 use crate::error::Result;
 use crate::list::records;
+use crate::retention::departures_of;
 use farshore_core::catalogue::job_snapshots::is_of_job;
 use farshore_core::catalogue::{JobRecord, JobSaved, SnapshotRecord};
 use farshore_core::id::RepoId;
+use farshore_core::retention::Departure;
 use farshore_core::retention::lineage::has_failed;
 use std::cmp::Reverse;
 
@@ -16,6 +18,8 @@ const PROBED_MAX: usize = 100;
 pub struct GoodBackups<'a> {
     client: &'a Client,
     newest_first: Vec<(JobSaved, SnapshotRecord)>,
+    /// The repository's departures, which the same listing has shown.
+    pub departures: Vec<Departure>,
 }
 
 impl<'a> GoodBackups<'a> {
@@ -23,12 +27,13 @@ impl<'a> GoodBackups<'a> {
     pub async fn load(client: &'a Client, repo: RepoId) -> Result<Self> {
         let mut listed = records(&*client.0.api, repo, false).await?;
         let dates = client.0.api.dates(repo).await?;
-        listed.retain(|(row, _)| !row.label.partial && !has_failed(&row.label.tags));
+        let departures = departures_of(&*client.0.api, repo, &listed).await?;
+        listed.retain(|(row, _)| row.label.is_backup() && !has_failed(&row.label.tags));
         let saved =
             |row: &SnapshotRecord| JobSaved { at_ms: dates.of(row.id, row.committed_ms), snapshot: row.id };
         let mut newest_first = Vec::from_iter(listed.into_iter().map(|(row, _)| (saved(&row), row)));
         newest_first.sort_by_key(|(saved, _)| Reverse(saved.at_ms));
-        Ok(GoodBackups { client, newest_first })
+        Ok(GoodBackups { client, newest_first, departures })
     }
 
     /// The newest, whether it can be read or not.

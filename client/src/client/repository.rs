@@ -17,12 +17,12 @@ use crate::keyring::KeyRing;
 use crate::list::{self, Filter, ListedEntry, Listing, Snapshot, Spec};
 use crate::progress::{Event, Progress};
 use crate::retention::plan::{Selection, plan_selection};
-use crate::retention::{self, ForgetPlan, Keep};
+use crate::retention::{self, ForgetPlan, Keep, Reason};
 use crate::select::Select;
 use crate::snapshot_index::{Gaps, SnapshotIndex};
 use crate::vfs::{self, View};
 use crate::{backup, browse, check, diff, find, restore, versions};
-use farshore_core::catalogue::{Lock, RepoChange, RepoLock, RepoRecord, RepoSettings};
+use farshore_core::catalogue::{Lock, RepoChange, RepoLock, RepoRecord, RepoSettings, SnapshotRecord};
 use farshore_core::erasure::Scheme;
 use farshore_core::host::Host;
 use farshore_core::id::{NodeId, RepoId, SnapshotId};
@@ -194,7 +194,7 @@ impl Repository {
         if !index.unreadable.is_empty() && self.0.ring.reload().await.is_ok() {
             index = SnapshotIndex::load(self.catalogue(), self.keys_of()).await?;
         }
-        if let Some(text) = (Listing { snapshots: Vec::new(), unreadable: index.unreadable.clone() }).notice()
+        if let Some(text) = (Listing { unreadable: index.unreadable.clone(), ..Listing::default() }).notice()
         {
             self.0.client.0.notices.event(Event::Notice { text: &text });
         }
@@ -203,12 +203,20 @@ impl Repository {
 
     /// The attachment and the scope of a snapshot, which may have gone to the trash since it was listed.
     pub(crate) async fn appended_fields(&self, snapshot: &Snapshot) -> Result<(Option<Vec<u8>>, Scope)> {
+        self.open_record(snapshot).await.map(|(_, attachment, scope)| (attachment, scope))
+    }
+
+    /// The same, with its record.
+    pub(crate) async fn open_record(
+        &self,
+        snapshot: &Snapshot,
+    ) -> Result<(SnapshotRecord, Option<Vec<u8>>, Scope)> {
         for is_trash in [false, true] {
             let listed = list::records(self.catalogue(), self.id(), is_trash).await?;
-            if let Some((record, _)) = listed.iter().find(|(record, _)| record.id == snapshot.id) {
+            if let Some((record, _)) = listed.into_iter().find(|(record, _)| record.id == snapshot.id) {
                 let (_, attachment, scope) =
                     SnapshotInfo::open_with_scope(self.keys_of(), &record.id, &record.sealed)?;
-                return Ok((attachment, scope));
+                return Ok((record, attachment, scope));
             }
         }
         Err(Error::SnapshotMissing(snapshot.id.short()))
@@ -360,7 +368,10 @@ impl Repository {
             selection.jobs.extend(operator.jobs(Some(self.id())).await?.into_iter().map(|known| known.job));
         }
         let mut plan = plan_selection(self.keys_of(), keep, index, &selection, &settings, now_ms)?;
-        plan.keep_stronger(self.stronger_than_successors(&plan.removed()).await?);
+        let mut stronger = self.stronger_than_successors(&plan.removed()).await?;
+        for (_, verdict) in plan.groups.iter_mut().flat_map(|group| &mut group.rows) {
+            verdict.reasons.extend(stronger.remove(&verdict.id).map(Reason::Stronger));
+        }
         Ok(plan)
     }
     /// Returns those of the snapshots that survive a loss which their successors do not, as while a store

@@ -82,7 +82,7 @@ pub(super) async fn inspect(
     let mut left = repository.prune(true).await?;
     left.trash = left.trash.saturating_sub(known_trash);
     let mut holders = in_catalogue(repository, left).await;
-    for snapshot in repository.list(&Filter::default()).await?.snapshots {
+    for snapshot in repository.list(&Filter::default()).await?.with_departures() {
         if known.iter().all(|known| known.id != snapshot.id) && dirty.is_used_by(&snapshot).await? {
             let what = format!(
                 "a chunk with parts of removed files or versions in snapshot {}, which was saved meanwhile",

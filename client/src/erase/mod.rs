@@ -87,7 +87,7 @@ impl Repository {
     ) -> Result<u64> {
         let trash = self.trash(&Filter::default()).await?;
         let is_replaced = |old: &Snapshot| snapshots.iter().any(|new| new.info.has_same_origin(&old.info));
-        let readable = trash.snapshots.iter().map(|old| (old.id, is_replaced(old)));
+        let readable = trash.departures.iter().chain(&trash.snapshots).map(|old| (old.id, is_replaced(old)));
         let all = Vec::from_iter(readable.chain(trash.unreadable.iter().map(|bad| (bad.id, false))));
         let stronger = self.stronger_than_successors(&Vec::from_iter(all.iter().map(|(id, _)| *id))).await?;
         let mut unrelated = Vec::new();
@@ -108,7 +108,7 @@ impl Repository {
             Some(id) => Err(Error::Invalid(format!(
                 "snapshot {id} cannot be read, so nobody can tell what it holds; forget it first"
             ))),
-            None => Ok(listing.snapshots),
+            None => Ok(listing.with_departures()),
         }
     }
 

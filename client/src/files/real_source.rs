@@ -7,7 +7,6 @@ mod file;
 mod listing;
 mod threads;
 pub(crate) mod view;
-mod volume;
 
 pub use super::syscalls::list_names;
 
@@ -20,7 +19,7 @@ use super::{as_path, own};
 use async_trait::async_trait;
 use attributes::{AttributeErrors, xattrs};
 use farshore_core::host::{Compute, compute};
-use farshore_core::limits::FILE_LEASE_WAIT_MS;
+use farshore_core::limits::{FILE_LEASE_WAIT_MS, SYMLINKS_MAX};
 use farshore_core::os;
 use file::{fingerprint, open_file, open_quietly};
 use listing::Lister;
@@ -202,9 +201,6 @@ impl Requested {
     }
 }
 
-/// Maximum symbolic links in one path, as in Linux.
-const LINKS_MAX: usize = 40;
-
 /// Resolves a path, following only links owned by root or the current user. Otherwise another user
 /// could make a backup by root read files that they may not read.
 fn without_links(path: &Path) -> io::Result<PathBuf> {
@@ -228,7 +224,7 @@ fn without_links(path: &Path) -> io::Result<PathBuf> {
             continue;
         }
         links += 1;
-        if links > LINKS_MAX {
+        if links > SYMLINKS_MAX {
             return Err(rustix::io::Errno::LOOP.into());
         }
         if ![0, rustix::process::geteuid().as_raw()].contains(&stat.st_uid) {
@@ -280,14 +276,6 @@ impl Source for RealSource {
                 .collect())
         };
         self.at(path, below).await.unwrap_or_default()
-    }
-
-    async fn volume_id(&self, path: &[u8]) -> Option<u64> {
-        Some(
-            self.at(path, |path| volume::id(as_path(path)))
-                .await
-                .unwrap_or_else(|_| super::source::unknown_volume()),
-        )
     }
 
     async fn is_own(&self, path: &[u8], depth: usize) -> bool {

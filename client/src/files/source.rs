@@ -85,15 +85,9 @@ pub trait Source: Send + Sync {
     async fn is_mount_point(&self, _path: &[u8]) -> bool {
         true
     }
-    /// The mount points at or below a path, relative to it. A later backup reports one that has gone as a gap.
+    /// The mount points at or below a path, relative to it. A later backup asks about one that has gone.
     async fn mounts_below(&self, _path: &[u8]) -> Vec<Vec<u8>> {
         Vec::new()
-    }
-    /// Tells the file system at a path, which need not exist, from any other that may be there another day. It
-    /// should survive a reboot. One that cannot be identified gets a new id at each call, so that it passes for
-    /// no other. `None` if this source has no file systems.
-    async fn volume_id(&self, _path: &[u8]) -> Option<u64> {
-        None
     }
     /// Whether an entry, `depth` levels below the path that is backed up, belongs to a Farshore store
     /// or cluster and is left out. A wrapper must pass this call on.
@@ -136,9 +130,4 @@ pub fn join(dir: &[u8], name: &[u8]) -> Vec<u8> {
     }
     path.extend_from_slice(name);
     path
-}
-
-/// The id of a real file system that cannot be identified.
-pub(crate) fn unknown_volume() -> u64 {
-    u64::from_le_bytes(farshore_core::host::random(&farshore_core::host::real::OsEntropy))
 }

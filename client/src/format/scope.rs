@@ -1,10 +1,10 @@
-//! A snapshot's scope: who made it, and what its backup looked at. It tells a deleted path from one that was
-//! excluded or away. The snapshots of earlier releases have the default.
+//! A snapshot's scope: who made it, and what its backup looked at. The snapshots of the first releases have the
+//! default.
 
 use crate::files::accounts::AccountNames;
-use crate::paths::{ancestors, is_within};
 use crate::pattern::Pattern;
-use farshore_core::id::sum_parts;
+use farshore_core::id::{ChunkId, SnapshotId};
+use farshore_core::retention::Question;
 use farshore_core::retention::lineage::{Lineage, Stream};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,11 +24,11 @@ pub struct Scope {
     /// The paths that the user allows to be unreadable or changing.
     #[serde(with = "crate::pattern::stored")]
     pub accepted: Vec<Pattern>,
-    /// The file systems that are or were mounted at or below its paths.
+    /// The mount points at or below its paths from which it has files.
     pub mounts: Vec<Mount>,
     /// Its paths that held no data; `None` if that is unknown.
     pub empty_sources: Option<Vec<Vec<u8>>>,
-    /// For its gaps, the own time of the last ancestor that looked there. The oldest comes first.
+    /// Up to feature level 15: for its gaps, the own time of the last ancestor that looked there.
     pub fillers: Vec<(Vec<u8>, u64)>,
     /// It follows the other fields, unless it and the evidence are empty.
     #[serde(skip)]
@@ -39,106 +39,41 @@ pub struct Scope {
     /// For a stream, a keyed hash of its command. It follows the evidence.
     #[serde(skip)]
     pub(crate) command: Option<u64>,
+    /// The unsettled questions of its series. `None` unless its backup has secured the files that left, as none
+    /// did up to feature level 15. It follows the command.
+    #[serde(skip)]
+    pub(crate) questions: Option<Vec<Asked>>,
 }
 
-/// How far the absence of a file from a snapshot shows that it was deleted.
+/// A question, with what a later backup needs to tell whether its files have returned.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Asked {
+    /// The id of its departure.
+    pub id: SnapshotId,
+    pub question: Question,
+    /// The tree of its files, with their number and size.
+    pub root: ChunkId,
+    pub files: u64,
+    pub bytes: u64,
+    /// The paths that the snapshot with this scope lacks for it, unless that is accepted or it lists them as unreadable.
+    pub lacking: Vec<Vec<u8>>,
+}
+
+/// What a snapshot may lack although it exists. The fields without a comment only keep their places.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Evidence {
-    /// The id of the file system at each source and mount point.
-    pub volumes: BTreeMap<Vec<u8>, u64>,
+    volumes: BTreeMap<Vec<u8>, u64>,
     /// The directories in which more was left out than the exclusions list.
     pub unlisted: Vec<Vec<u8>>,
-    /// The gaps that could be read: the job had these paths, and now leaves them out without the user's word.
+    /// The paths that a departure asks about. Up to feature level 15, the gaps that a job's rules had caused.
     pub withheld: Vec<Vec<u8>>,
-    /// A job's rules, by the number of their [`Rule`], each with its limit or the checksum of its name.
-    pub rules: BTreeSet<(u8, u64)>,
-    /// The own time of the job's oldest snapshot from which on each has accounted for the one before it.
+    rules: BTreeSet<(u8, u64)>,
+    /// Up to feature level 15: the own time of the job's snapshot from which on each has checked the one before it.
     pub audited_since_ms: Option<u64>,
-    /// Whether that was the job's first.
-    pub is_from_start: bool,
-    /// A put-only key cannot read its fillers. So for each, in order, this has its [`Self::volumes_digest`].
-    pub filler_volumes: Vec<Option<u64>>,
-    /// The own time of the job's last run that had a put-only key and lacked the list of the run before it.
+    is_from_start: bool,
+    filler_volumes: Vec<Option<u64>>,
+    /// Up to feature level 15: the own time of the job's last run whose put-only key lacked its list.
     pub chain_ms: Option<u64>,
-}
-
-/// Why a backup leaves out a path that is there, or may be. The numbers are stored.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Rule {
-    Size = 0,
-    Marker = 1,
-    IgnoreFile = 2,
-    Boundary = 3,
-    ExcludeFile = 4,
-    /// A kernel file system, which has no data to lose.
-    Kernel,
-    Own,
-    List,
-    Link,
-    Volume,
-    Unknown,
-}
-
-impl Rule {
-    /// Whether the `new` rules of this kind leave out anything that the `old` ones did not.
-    pub(crate) fn is_stricter(self, new: &BTreeSet<(u8, u64)>, old: &BTreeSet<(u8, u64)>) -> bool {
-        let new = self.values(new);
-        let old = self.values(old);
-        if self == Rule::Size {
-            old.first().is_none_or(|limit| new.first() < Some(limit))
-        } else {
-            !new.is_subset(&old)
-        }
-    }
-
-    fn values(self, rules: &BTreeSet<(u8, u64)>) -> BTreeSet<u64> {
-        rules.iter().filter(|(kind, _)| *kind == self as u8).map(|(_, value)| *value).collect()
-    }
-
-    /// Why a path that was saved before is a gap now.
-    pub(crate) fn describe(self) -> &'static str {
-        match self {
-            Rule::Size => "it has grown beyond --exclude-larger-than",
-            Rule::Marker => "a marker file now leaves it out",
-            Rule::IgnoreFile => "an ignore file now leaves it out",
-            Rule::Boundary | Rule::Kernel => "it is on another file system now",
-            Rule::ExcludeFile => "an exclude file now leaves it out",
-            Rule::Own => "it now looks like one of Farshore's own stores",
-            Rule::List => "it has left the list of paths",
-            Rule::Link => "it has become a link to a place that the job does not save",
-            Rule::Volume => "it was on another file system than the one that is there now",
-            Rule::Unknown => "it is still left out",
-        }
-    }
-}
-
-impl Evidence {
-    /// The id of the file system at a path, if it was recorded.
-    pub(crate) fn volume_at(&self, path: &[u8]) -> Option<u64> {
-        ancestors(path).find_map(|dir| self.volumes.get(dir).copied())
-    }
-
-    /// Stands for the file systems at and below a path, if they were recorded.
-    pub(crate) fn volumes_digest(&self, dir: &[u8]) -> Option<u64> {
-        let below =
-            Vec::from_iter(self.volumes.iter().filter(|(path, _)| *path != dir && is_within(path, dir)));
-        let all = super::nodes::encode(&(self.volume_at(dir), below));
-        (!self.volumes.is_empty()).then(|| u64::from_le_bytes(sum_parts(&[&all])))
-    }
-
-    pub(crate) fn has_volume_below(&self, dir: &[u8]) -> bool {
-        self.volumes.keys().any(|path| path != dir && is_within(path, dir))
-    }
-
-    /// Whether the user has made a kind of rule stricter since an `older` snapshot, which gives up what it drops.
-    pub(crate) fn has_tightened(&self, rule: Rule, older: &Evidence) -> bool {
-        match rule {
-            Rule::Kernel => true,
-            // Without a file, only the local cache is excluded in this way.
-            Rule::ExcludeFile if rule.values(&self.rules).is_empty() => true,
-            _ => older.audited_since_ms.is_some() && rule.is_stricter(&self.rules, &older.rules),
-        }
-    }
 }
 
 /// What a restore onto another system needs to know of this one.
@@ -209,24 +144,10 @@ pub struct Exclusions {
 pub struct Mount {
     /// Its absolute path.
     pub path: Vec<u8>,
-    /// The files and the bytes that were last saved from it. Zero once its data has moved.
+    /// The files and the bytes that were saved from it.
     pub amount: [u64; 2],
-    /// Whether it is a gap in this snapshot.
+    /// Up to feature level 15: whether it had gone, and is a gap in this snapshot.
     pub is_gone: bool,
-}
-
-impl Mount {
-    /// Its state after a backup that found `amount` there. Without a mount, half of the old data counts as
-    /// moved or restored, and less as stray writes to the mount point.
-    pub fn after(&self, is_mounted: bool, amount: [u64; 2]) -> Mount {
-        let is_gone = !is_mounted && (0..2).any(|by| amount[by].saturating_mul(2) < self.amount[by]);
-        let amount = match (is_mounted, is_gone) {
-            (true, _) => amount,
-            (_, true) => self.amount,
-            _ => [0; 2],
-        };
-        Mount { path: self.path.clone(), amount, is_gone }
-    }
 }
 
 impl Scope {
@@ -247,6 +168,23 @@ impl Scope {
         lineage
     }
 
+    /// Like [`Self::lineage`], with what only the snapshot's label has recorded.
+    pub(crate) fn lineage_with(&self, label: Lineage) -> Lineage {
+        let Lineage { installation, continues, since_ms, recovered_ms, job, chain, needs, .. } =
+            self.lineage();
+        let needs = if needs.is_empty() { label.needs } else { needs };
+        Lineage {
+            installation,
+            continues,
+            since_ms,
+            recovered_ms,
+            job,
+            chain: chain.or(label.chain),
+            needs,
+            ..label
+        }
+    }
+
     /// What tells a snapshot of these paths from other streams, if it is known to be one.
     pub(crate) fn stream(&self, paths: &[Vec<u8>]) -> Option<Stream> {
         let is_unnamed = self.kind != SourceKind::Files && paths == [UNNAMED_STREAM];
@@ -259,12 +197,21 @@ impl Scope {
         let (scope, rest) = postcard::take_from_bytes(bytes).ok()?;
         let (system, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
         let (evidence, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-        Some(Scope { system, evidence, command: postcard::from_bytes(rest).unwrap_or_default(), ..scope })
+        let (command, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+        Some(Scope {
+            system,
+            evidence,
+            command,
+            questions: postcard::from_bytes(rest).unwrap_or_default(),
+            ..scope
+        })
     }
 
     /// The plaintext of the field.
     pub fn encode(&self) -> Vec<u8> {
-        if self.command.is_some() {
+        if self.questions.is_some() {
+            super::nodes::encode(&(self, &self.system, &self.evidence, self.command, &self.questions))
+        } else if self.command.is_some() {
             super::nodes::encode(&(self, &self.system, &self.evidence, self.command))
         } else if self.evidence != Evidence::default() {
             super::nodes::encode(&(self, &self.system, &self.evidence))
@@ -302,7 +249,12 @@ mod tests {
         let of_stream = [&longest[..], b"\x01\x05"].concat();
         let with_command = Scope::decode(&[&of_stream[..], b"later"].concat()).unwrap();
         assert_eq!((with_command.encode(), with_command.command), (of_stream, Some(5)));
-        assert_eq!((with_evidence.encode(), with_evidence.evidence.volume_at(b"/m/x")), (longest, Some(7)));
+        let asks =
+            [&longest[..], b"\x00\x01\x01", &[7; 32], b"\x03", &[8; 32], b"\x05\x06\x01\x02/p"].concat();
+        let with_question = Scope::decode(&[&asks[..], b"later"].concat()).unwrap();
+        assert_eq!(with_question.encode(), asks);
+        assert_eq!(with_question.questions.unwrap()[0].question, Question::Encrypted);
+        assert_eq!((with_evidence.encode(), with_evidence.questions), (longest, None));
         assert_eq!(scope.mounts, [Mount { path: b"/m".into(), amount: [2, 3], is_gone: true }]);
         assert_eq!((scope.lineage().continues, scope.lineage().needs), (vec![6], vec![9]));
         assert_eq!(Scope::decode(&stored.map(|byte| if byte == b'x' { b'[' } else { byte })), None);

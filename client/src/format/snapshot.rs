@@ -20,6 +20,9 @@ pub(crate) const ACCEPTED_TAG: &str = "farshore:accepted";
 /// The tag of a snapshot that has far less data than the one before it.
 pub const COLLAPSED_TAG: &str = "farshore:collapsed";
 
+/// The tag of a departure: a snapshot of the files that have left a job.
+pub(crate) const DELETED_TAG: &str = "farshore:deleted";
+
 const SNAPSHOT_VERSION: u8 = 1;
 /// Space for the list of unreadable paths: half of a description.
 const UNREADABLE_BYTES_MAX: usize = SNAPSHOT_SEALED_BYTES_MAX / 2;
@@ -136,6 +139,11 @@ impl SnapshotInfo {
         self.tags.iter().any(|tag| tag == COLLAPSED_TAG)
     }
 
+    /// Whether it has only the files that have left a job.
+    pub fn is_departure(&self) -> bool {
+        self.tags.iter().any(|tag| tag == DELETED_TAG)
+    }
+
     /// Whether the job that made it still runs. Until that has succeeded, its [result](Self::result) is failed.
     pub fn is_unconfirmed(&self) -> bool {
         self.tags.iter().any(|tag| tag == UNCONFIRMED_TAG)
@@ -248,7 +256,10 @@ impl SnapshotInfo {
     pub(crate) fn add_result(&mut self, record: &SnapshotRecord) {
         if is_unconfirmed(record) {
             self.tags.push(UNCONFIRMED_TAG.into());
-        } else if has_failed(&record.label.tags) && self.result() != BackupResult::Failed {
+        } else if record.label.is_backup()
+            && has_failed(&record.label.tags)
+            && self.result() != BackupResult::Failed
+        {
             self.tags.extend(BackupResult::Failed.tag().map(String::from));
         }
     }
@@ -329,7 +340,7 @@ impl SnapshotInfo {
 
 /// Whether a tag is Farshore's own, and unknown to nodes.
 fn is_client_tag(tag: &str) -> bool {
-    [ACCEPTED_TAG, COLLAPSED_TAG].contains(&tag)
+    [ACCEPTED_TAG, COLLAPSED_TAG, DELETED_TAG].contains(&tag)
 }
 
 fn encode_field(bytes: &[u8]) -> Result<Vec<u8>> {

@@ -66,6 +66,11 @@ pub enum Node {
 }
 
 impl Node {
+    /// The top node of its entries, if it is a directory.
+    pub(crate) fn dir(&self) -> Option<ChunkId> {
+        if let Node::Dir { root } = self { Some(*root) } else { None }
+    }
+
     /// Returns the node as it would be without bundles, and as [`Content::unbundled`] without patches. Equal
     /// results mean equal files.
     pub(crate) fn unbundled(&self) -> Cow<'_, Node> {

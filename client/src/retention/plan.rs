@@ -7,7 +7,7 @@ use crate::list::Filter;
 use crate::snapshot_index::{Saved, SnapshotIndex};
 use farshore_core::catalogue::{JobRecord, RepoSettings};
 use farshore_core::id::SnapshotId;
-use farshore_core::retention::{Candidate, End, Group, Policy, Reason, TagHash};
+use farshore_core::retention::{Candidate, Departure, End, Group, Policy, Reason, TagHash};
 use farshore_core::retention_planner::{Member, Planner};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,6 +59,7 @@ pub fn plan_selection(
             && (selection.series_of.is_none() || in_series.contains(&one.snapshot.id))
     };
     let mut members = members(keys, index, &is_selected, selection.recovered_ms, now_ms);
+    let expired = expired(keys, index, selection, &policy, settings, now_ms)?;
     // If the requested policy is the stored one, its reasons would be listed twice.
     let is_requested =
         |own: &Policy| *own == policy && keep.group_by == GroupBy::default() && series.is_empty();
@@ -86,7 +87,7 @@ pub fn plan_selection(
         // What tells streams apart is a part of their path.
         member.lineage.stream.take_if(|_| !keep.group_by.paths);
         member.candidate.locked_until_ms = locked_until_ms(&one.snapshot, settings, keep.bypass);
-        member.hold = dropped.get(&one.snapshot.id).cloned().or(member.hold.take());
+        member.reason = dropped.get(&one.snapshot.id).cloned().or(member.reason.take());
     }
 
     let planned = Planner::new(members, &selection.jobs, keep.group_by.host).plan(&policy, now_ms);
@@ -106,12 +107,37 @@ pub fn plan_selection(
     let selected = index.saved.iter().filter(|one| is_selected(one));
     let tags = selected.flat_map(|one| &one.snapshot.info.tags).chain(keep.tags.iter().flatten());
     let names = tags.map(|tag| (TagHash(keys.tag(tag)), tag.clone())).collect();
-    let mut plan = ForgetPlan { policy, now_ms, groups: plans, names, held: BTreeMap::new() };
-    plan.hold(planned.holds);
-    Ok(plan)
+    Ok(ForgetPlan { policy, now_ms, groups: plans, names, expired })
 }
 
-/// All snapshots in the order of the index, grouped by host and paths as the cluster does.
+/// The selected departures that the rules drop before their time. The stored policy takes precedence.
+fn expired(
+    keys: &RepoKeys,
+    index: &SnapshotIndex,
+    selection: &Selection,
+    policy: &Policy,
+    settings: &RepoSettings,
+    now_ms: u64,
+) -> Result<Vec<Departure>> {
+    let Some(keep_ms) = policy.keep_deleted_ms else { return Ok(Vec::new()) };
+    let keep_ms = keep_ms.max(stored(settings)?.and_then(|own| own.keep_deleted_ms).unwrap_or(0));
+    let member = selection.series_of.and_then(|id| index.get(id));
+    let is_selected = |one: &&Saved| {
+        selection.filter.admits(&one.snapshot.info) && member.is_none_or(|member| member.is_in_series_of(one))
+    };
+    let locked = |one: &Saved| Candidate {
+        locked_until_ms: locked_until_ms(&one.snapshot, settings, false),
+        ..candidate(keys, one)
+    };
+    let all = Departure::list(&Vec::from_iter(index.departures.iter().filter(is_selected).map(locked)), None);
+    Ok(all
+        .into_iter()
+        .map(|one| Departure { keep_ms, ..one })
+        .filter(|one| one.has_expired(now_ms))
+        .collect())
+}
+
+/// All snapshots in the order of the index and then its departures, grouped by host and paths as the cluster does.
 fn members(
     keys: &RepoKeys,
     index: &SnapshotIndex,
@@ -125,17 +151,17 @@ fn members(
         BTreeMap::from_iter(machines.into_iter().map(|machine| (machine, index.holds(machine, now_ms))));
     let member = |one: &Saved| {
         let known = known.get(&*one.machine);
-        let mut lineage = one.scope.lineage();
+        let mut lineage = one.lineage.clone();
         lineage.job = one.job_key();
         lineage.recovered_ms = known.map_or(0, |(_, last_ms)| recovered_ms.max(*last_ms));
         lineage.stream = one.scope.stream(&one.snapshot.info.paths);
         let mut member = Member::new(candidate(keys, one), lineage);
         member.owner = one.owner;
-        member.is_selected = is_selected(one);
-        member.hold = known.and_then(|(holds, _)| holds.get(&one.snapshot.id).cloned());
+        member.is_selected = is_selected(one) && !one.snapshot.info.is_departure();
+        member.reason = known.and_then(|(holds, _)| holds.get(&one.snapshot.id).cloned());
         member
     };
-    index.saved.iter().map(member).collect()
+    index.saved.iter().chain(&index.departures).map(member).collect()
 }
 
 /// The snapshots that the stored policy keeps, and when each expires. A filtered list can only keep more.
@@ -144,10 +170,10 @@ fn kept_by(own: &Policy, members: Vec<Member>, jobs: &[JobRecord], now_ms: u64) 
     verdicts.iter().filter(|verdict| verdict.kept()).map(|verdict| (verdict.id, verdict.end())).collect()
 }
 
-fn candidate(keys: &RepoKeys, Saved { snapshot, date_ms, scope, .. }: &Saved) -> Candidate {
+fn candidate(keys: &RepoKeys, Saved { snapshot, date_ms, lineage, .. }: &Saved) -> Candidate {
     let info = &snapshot.info;
     let mut tags = Vec::from_iter(info.retention_tags().iter().map(|tag| TagHash(keys.tag(tag))));
-    tags.extend(scope.lineage().tags());
+    tags.extend(lineage.tags());
     Candidate {
         id: snapshot.id,
         group: snapshot.group,

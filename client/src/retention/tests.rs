@@ -76,7 +76,7 @@ fn removed_streams(path: &str, streams: &[(u64, &[&str])]) -> Vec<u8> {
         let scope = Scope { command: (*command > 0).then_some(*command), ..Scope::default() };
         let mut tags = Vec::from_iter(tags.iter().map(|tag| keys.tag(tag)));
         if *command > 0 {
-            tags = crate::backup::label_tags(&keys, &one.info, &scope);
+            tags = crate::backup::label_tags(&keys, &one.info, &scope, Default::default());
         }
         labelled.push(Candidate {
             id: one.id,

@@ -1,16 +1,17 @@
-//! Accounts for the saved files that a restore of the machine does not give.
+//! Lists the saved files that a restore of the machine does not give, and that no departure has.
 //!
-//! Each must have been deleted, by the evidence of a later backup, or given up by the user. Any other is listed.
-//! This is independent of how the restored state was chosen, so a wrong choice cannot lose a file in silence.
+//! Such a file is in a snapshot that no backup has compared, such as a manual one. It counts as deleted only if a
+//! later backup has looked at its place. This is independent of how the restored state was chosen, so a wrong
+//! choice cannot lose a file in silence.
 
 use super::layer::{Cause, Layer, View, overlaps_in_time};
+use super::overlay::list;
 use super::remarks::{Remark, RemarkKind};
 use super::{Saved, source_of};
 use crate::error::Result;
 use crate::files::source::join;
-use crate::format::tree::is_same_node;
-use crate::format::{ChunkSource, Entry, Node};
-use crate::walk::{differences, entry_at};
+use crate::format::{ChunkSource, Entry};
+use crate::walk::{Amount, differences, entry_at};
 use crate::wording::shell_quoted;
 use farshore_core::id::ChunkId;
 use farshore_core::os;
@@ -19,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The files and the bytes that are not accounted for, by the outermost path that is not restored.
-type Unaccounted = BTreeMap<Vec<u8>, [u64; 2]>;
+type Unaccounted = BTreeMap<Vec<u8>, Amount>;
 
 pub(super) struct Account<'a> {
     /// Snapshots that share paths, newest first, with those that no layer stands for.
@@ -27,8 +28,8 @@ pub(super) struct Account<'a> {
     pub trees: &'a Arc<dyn ChunkSource>,
     /// The top node of what is restored.
     pub restored: Option<ChunkId>,
-    /// A file is listed once, with its newest snapshot. Its file system tells it from its namesakes.
-    pub listed: BTreeSet<(Vec<u8>, Option<u64>)>,
+    /// A file is listed once, with its newest snapshot.
+    pub listed: BTreeSet<Vec<u8>>,
 }
 
 impl Account<'_> {
@@ -54,7 +55,7 @@ impl Account<'_> {
                     other => other?,
                 }
             }
-            for (path, [files, bytes]) in found {
+            for (path, Amount { files, bytes }) in found {
                 let plural = if files == 1 { "" } else { "s" };
                 let what =
                     format!("has {files} file{plural} there ({}) that no later backup saw", Bytes(bytes));
@@ -102,18 +103,17 @@ impl Account<'_> {
             if is_stray || layer.is_void(&path) || is_given_up(layer, newer, &path) {
                 continue;
             }
-            let Node::Dir { root } = saved.node else {
-                if self.is_unaccounted(layer, newer, &path, &saved, restored.as_ref()).await?
-                    && self.listed.insert((path.clone(), layer.saved.scope.evidence.volume_at(&path)))
+            let Some(root) = saved.node.dir() else {
+                let amount = Amount::of(&saved.node);
+                if amount.files > 0
+                    && is_unaccounted(layer, newer, &path, &saved, restored.as_ref())
+                    && self.listed.insert(path.clone())
                 {
-                    let size = if let Node::File { size, .. } = saved.node { size } else { 0 };
-                    let amount = found.entry(outermost.unwrap_or(path)).or_default();
-                    *amount = [amount[0] + 1, amount[1].saturating_add(size)];
+                    *found.entry(outermost.unwrap_or(path)).or_default() += amount;
                 }
                 continue;
             };
-            let new = restored
-                .and_then(|entry| if let Node::Dir { root } = entry.node { Some(root) } else { None });
+            let new = restored.and_then(|entry| entry.node.dir());
             if new == Some(root)
                 || is_superseded(layer, newer, &path)
                 || new.is_none() && self.is_deleted(layer, newer, &path).await
@@ -122,44 +122,24 @@ impl Account<'_> {
             }
             let is_outermost = new.is_none() && !layer.sources.has_below(&path) && path != b"/";
             let outermost = outermost.or(is_outermost.then(|| path.clone()));
-            let inner = differences((trees, root), (trees, new), false).await?;
-            open.extend(
-                inner
-                    .into_iter()
-                    .map(|(saved, restored)| (join(&path, &saved.name), saved, restored, outermost.clone())),
-            );
+            let inner = match new {
+                Some(new) => differences((trees, root), (trees, new)).await?,
+                None => {
+                    list(trees, Some(root)).await?.into_values().map(|entry| (Some(entry), None)).collect()
+                }
+            };
+            for (saved, restored) in inner {
+                open.extend(
+                    saved.map(|saved| (join(&path, &saved.name), saved, restored, outermost.clone())),
+                );
+            }
         }
         Ok(())
     }
 
-    async fn is_unaccounted(
-        &self,
-        layer: &Layer<'_>,
-        newer: &[&Layer<'_>],
-        path: &[u8],
-        saved: &Entry,
-        restored: Option<&Entry>,
-    ) -> Result<bool> {
-        if !matches!(saved.node, Node::File { .. } | Node::Symlink { .. }) {
-            return Ok(false);
-        }
-        // A backup that began before the entry was written cannot speak for it.
-        let is_too_early = |later: &Layer| {
-            let start_ms = later.saved.info().scan_start_ms as i64;
-            overlaps_in_time(later, layer) && saved.meta.ctime.as_ms() >= start_ms
-        };
-        let has_witness = newer.iter().any(|later| is_witness(later, layer, path) && !is_too_early(later));
-        let Some(restored) = restored else { return Ok(!has_witness) };
-        // A namesake on another file system is no new version.
-        if !has_witness && newer.iter().any(|later| !later.saved.is_on_same_volume(layer.saved, path)) {
-            return Ok(!is_same_node((&**self.trees, &saved.node), (&**self.trees, &restored.node)).await?);
-        }
-        Ok(restored.meta.ctime < saved.meta.ctime && newer.iter().any(|later| is_too_early(later)))
-    }
-
     /// Whether a later backup has found a directory gone, and with it whatever its rules would have left out.
     async fn is_deleted(&self, layer: &Layer<'_>, newer: &[&Layer<'_>], dir: &[u8]) -> bool {
-        for later in newer.iter().filter(|later| is_witness(later, layer, dir)) {
+        for later in newer.iter().filter(|later| has_seen(later, dir)) {
             let is_whole = !later.gaps.has_below(dir)
                 && !later.left_out.has_below(dir)
                 && !overlaps_in_time(later, layer);
@@ -171,23 +151,39 @@ impl Account<'_> {
     }
 }
 
-/// Whether a later backup has looked at a path, on the same file system, and would have saved it.
-fn is_witness(later: &Layer, layer: &Layer, path: &[u8]) -> bool {
-    later.view(path) == View::Seen
-        && later.unlisted.holder(path).is_none()
-        && later.saved.is_on_same_volume(layer.saved, path)
+fn is_unaccounted(
+    layer: &Layer,
+    newer: &[&Layer],
+    path: &[u8],
+    saved: &Entry,
+    restored: Option<&Entry>,
+) -> bool {
+    // A backup that began before the entry was written cannot speak for it.
+    let is_too_early = |later: &Layer| {
+        overlaps_in_time(later, layer) && saved.meta.ctime.as_ms() >= later.saved.info().scan_start_ms as i64
+    };
+    match restored {
+        Some(restored) => {
+            restored.meta.ctime < saved.meta.ctime && newer.iter().any(|later| is_too_early(later))
+        }
+        None => !newer.iter().any(|later| has_seen(later, path) && !is_too_early(later)),
+    }
 }
 
-/// Whether one later backup is a witness for all that a snapshot has in a directory. This only spares reading it.
+/// Whether a backup has looked at a path, and would have saved it.
+fn has_seen(later: &Layer, path: &[u8]) -> bool {
+    later.view(path) == View::Seen && later.unlisted.holder(path).is_none()
+}
+
+/// Whether one later backup has seen all that a snapshot has in a directory. This only spares reading it.
 fn is_superseded(layer: &Layer, newer: &[&Layer], dir: &[u8]) -> bool {
     let sees_all = |later: &Layer, dir: &[u8]| {
         let has_same_patterns =
             later.patterns == layer.patterns && later.sources.holder(dir) == layer.sources.holder(dir);
-        is_witness(later, layer, dir)
+        has_seen(later, dir)
             && !overlaps_in_time(later, layer)
             && !later.gaps.has_below(dir)
             && !later.unlisted.has_below(dir)
-            && later.saved.has_same_volumes_below(layer.saved, dir)
             && (has_same_patterns && layer.sources.below(dir).eq(later.sources.below(dir))
                 || !later.may_match_below(dir))
             && later.left_out.below(dir).all(|path| layer.view(path) == View::Excluded)

@@ -38,7 +38,7 @@ impl Gaps {
         let mut saved = Saved::new(snapshot.clone(), scope, &Dates::default());
         // A job's hook may read its snapshot, to decide whether the run succeeds.
         saved.snapshot.info.tags.retain(|tag| tag != UNCONFIRMED_TAG);
-        let mut layer = Layer::new(&saved, 0, Role::Manual, &Lost::new());
+        let mut layer = Layer::new(&saved, 0, Role::Manual, &Lost::new()).with_questions();
         std::mem::take(&mut layer.presumed).iter().for_each(|path| layer.refute(path));
         let select = select.compile();
         let mut remarks = Vec::from_iter(suspect(&saved, top));

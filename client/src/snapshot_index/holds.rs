@@ -1,15 +1,14 @@
-//! Tells the retention planner what only a reader of paths can know: which snapshots a restore needs.
+//! Tells the retention planner what labels do not: when a machine was cloned, and which snapshots of earlier
+//! releases a restore needs.
 
-use super::layer::Lost;
-use super::stack::{last_with_a_path, open_gaps, split, witnesses};
+use super::stack::{by_series, last_with_a_path};
 use super::{Saved, SnapshotIndex};
 use crate::format::scope::SourceKind;
 use farshore_core::id::SnapshotId;
 use farshore_core::limits::SUSPECT_BASELINE_MS;
-use farshore_core::retention::BackupResult;
 use farshore_core::retention::lineage::has_collapsed;
-use farshore_core::retention_planner::Hold;
-use std::collections::{BTreeMap, BTreeSet};
+use farshore_core::retention::{BackupResult, Reason};
+use std::collections::BTreeMap;
 
 /// A recent snapshot that collapsed or looks encrypted, and the one before it.
 pub(super) struct Suspect<'a> {
@@ -17,7 +16,8 @@ pub(super) struct Suspect<'a> {
     pub before: Option<&'a Saved>,
 }
 
-/// The earliest trouble that `head` may still show, among its machine's snapshots of the last 30 days.
+/// The earliest trouble that `head` may still show, among the last 30 days' snapshots of earlier releases. Later
+/// ones raise a question instead.
 pub(super) fn suspect<'a>(newest_first: &[&'a Saved], head: &'a Saved) -> Option<Suspect<'a>> {
     let is_related = |one: &&Saved| one.series() == head.series() || one.info().paths == head.info().paths;
     let earlier = newest_first.iter().copied().skip_while(|one| one.snapshot.id != head.snapshot.id);
@@ -27,7 +27,7 @@ pub(super) fn suspect<'a>(newest_first: &[&'a Saved], head: &'a Saved) -> Option
         .date_ms
         .saturating_sub(SUSPECT_BASELINE_MS)
         .max(head.scope.origin.recovered_ms.min(head.date_ms));
-    let recent = earlier.iter().enumerate().filter(|(_, one)| one.date_ms >= since_ms);
+    let recent = earlier.iter().enumerate().filter(|(_, one)| one.date_ms >= since_ms && !one.is_tracked());
     let mut all = recent.map(|(at, first)| {
         let older = &earlier[at + 1..];
         // The snapshot just before a collapse may have had a gap there.
@@ -73,67 +73,43 @@ pub(super) fn fork<'a>(newest_first: &[&'a Saved], head: &Saved) -> Option<&'a S
 }
 
 impl SnapshotIndex {
-    /// What the retention planner needs to know of each snapshot of a machine beyond its label: the hold that
-    /// follows from paths, if any, and when the machine was last recovered or cloned.
-    pub(crate) fn holds(&self, machine: &str, now_ms: u64) -> (BTreeMap<SnapshotId, Hold>, u64) {
+    /// The reasons to keep a machine's snapshots that their labels do not tell, and when it was last recovered or
+    /// cloned.
+    pub(crate) fn holds(&self, machine: &str, now_ms: u64) -> (BTreeMap<SnapshotId, Reason>, u64) {
         let all = self.of_machine(machine);
         let cloned_ms = forks(&all).last().map(|one| one.date_ms.saturating_add(1));
         let recovered_ms = all.iter().map(|one| one.scope.origin.recovered_ms).chain(cloned_ms).max();
         let mut holds = BTreeMap::new();
-        for stack in split(&all) {
-            holds.extend(around_collapses(&stack, now_ms));
-            // A clone's snapshot closes no gap of the original.
-            let mut owners = BTreeSet::from_iter(stack.iter().map(|one| one.owner));
-            if owners.len() > 1 {
-                owners.remove(&None);
+        for series in by_series(&all) {
+            if let Some(Suspect { first, before: Some(before) }) = suspect(&all, series[0])
+                && let until_ms = first.date_ms.saturating_add(SUSPECT_BASELINE_MS)
+                && first.info().has_collapsed()
+                && now_ms < until_ms
+            {
+                holds.insert(first.snapshot.id, Reason::FirstSuspect { until_ms });
+                holds.insert(before.snapshot.id, Reason::BeforeJump { until_ms });
             }
-            for owner in owners {
-                let own = stack.iter().copied().filter(|one| one.owner.is_none() || one.owner == owner);
-                holds.extend(self.fillers(&Vec::from_iter(own)));
+            let last = series.iter().find(|one| !one.is_tracked()).filter(|one| !one.lineage.is_compared);
+            for (path, time_ms) in last.map(|one| one.fillers(&all)).unwrap_or_default() {
+                let fillers = all.iter().filter(|one| one.info().time_ms == time_ms);
+                holds.extend(fillers.map(|one| (one.snapshot.id, Reason::LastWith(Some(path.clone())))));
             }
         }
         (holds, recovered_ms.unwrap_or(0))
     }
 
-    fn fillers(&self, stack: &[&Saved]) -> Vec<(SnapshotId, Hold)> {
-        let layers = self.layers(stack, &Lost::new());
-        let layers = Vec::from_iter(&layers);
-        let hold = |path: &[u8]| {
-            Vec::from_iter(
-                witnesses(&layers, path).iter().map(|one| (one.id(), Hold::LastWith(Some(path.into())))),
-            )
+    /// For each path that a series has dropped under an earlier release, the last snapshot that has read it.
+    pub(crate) fn dropped(newest_first: &[&Saved]) -> Vec<(SnapshotId, Reason)> {
+        let is_open = |(one, path): &(&Saved, &[u8])| {
+            let is_listed = one.scope.origin.is_listed && newest_first[0].has_audited(one);
+            !one.is_tracked() && !is_listed && one.info().unreadable.iter().all(|gap| gap.path != *path)
         };
-        open_gaps(&layers).iter().rev().flat_map(|gap| hold(gap.path)).collect()
-    }
-
-    /// For each path that a series has dropped, the last snapshot with it. A job's list of paths drops none
-    /// without an account.
-    pub(crate) fn dropped(newest_first: &[&Saved]) -> Vec<(SnapshotId, Hold)> {
-        let is_open = |(one, _): &(&Saved, &[u8])| !newest_first[0].has_listed_after(one);
         let last = |worst| {
             let good_enough = newest_first.iter().filter(move |one| one.info().result() <= worst);
             last_with_a_path(newest_first.iter().take(1).chain(good_enough).copied()).into_iter().skip(1)
         };
         // A torn file is no gap, so the last better snapshot stays too.
-        BackupResult::ALL
-            .into_iter()
-            .flat_map(last)
-            .filter(is_open)
-            .map(|(one, path)| (one.snapshot.id, Hold::LastWith(Some(path.into()))))
-            .collect()
+        let all = BackupResult::ALL.into_iter().flat_map(last).filter(is_open);
+        all.map(|(one, path)| (one.snapshot.id, Reason::LastWith(Some(path.into())))).collect()
     }
-}
-
-fn around_collapses<'a>(stack: &'a [&Saved], now_ms: u64) -> impl Iterator<Item = (SnapshotId, Hold)> + 'a {
-    let suspects = super::stack::by_series(stack).into_iter().filter_map(|series| suspect(stack, series[0]));
-    suspects.filter(|suspect| suspect.first.info().has_collapsed()).flat_map(
-        move |Suspect { first, before }| {
-            let end_ms = first.date_ms.saturating_add(SUSPECT_BASELINE_MS);
-            before
-                .into_iter()
-                .chain([first])
-                .filter(move |_| now_ms < end_ms)
-                .map(move |one| (one.snapshot.id, Hold::Collapse(end_ms)))
-        },
-    )
 }

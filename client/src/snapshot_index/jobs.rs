@@ -1,8 +1,11 @@
 //! Reads what the index needs from the record of jobs that the command attaches to a snapshot.
 
+use super::Saved;
+use crate::format::path_list::summary_root;
 use crate::format::tree::name_is_sound;
-use crate::paths::overlap;
+use crate::paths::{PathMap, overlap};
 use crate::pattern::{Case, Pattern};
+use farshore_core::os;
 use serde::{Deserialize, Serialize};
 
 /// A recovery has given a machine's home directory another path.
@@ -97,6 +100,17 @@ impl RecordedJob {
 
     pub(crate) fn is_dump(&self) -> bool {
         self.flags.iter().any(|flag| flag == "--stdin-from-command")
+    }
+
+    /// Its local paths that its `last` snapshot does not have. A move of the home changes only those of the snapshot.
+    pub(crate) fn paths_outside(&self, last: &Saved) -> Vec<Vec<u8>> {
+        let info = last.info();
+        let is_new = |path: &String| last.recorded_job().is_none_or(|then| !then.paths.contains(path));
+        let saved =
+            PathMap(info.paths.iter().map(|path| (summary_root(path).unwrap_or(path).into(), ())).collect());
+        let is_renamed = self.is_dump() || self.values("--as", "--as").next().is_some();
+        let local = self.paths.iter().filter(|path| !is_renamed && path.starts_with('/') && is_new(path));
+        local.map(|path| os::normalize(path.as_bytes())).filter(|path| saved.holder(path).is_none()).collect()
     }
 
     pub(crate) fn excludes(&self) -> Vec<Pattern> {

@@ -29,6 +29,8 @@ pub enum Role {
     LastGood,
     /// Any other. It supplies only what one of those asks for.
     Earlier,
+    /// It stands for the departures that supply files.
+    Departed,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -119,6 +121,17 @@ impl<'a> Layer<'a> {
             info.paths.iter().for_each(|path| layer.presume(path, Some(EMPTY_SOURCE)));
         }
         layer
+    }
+
+    /// Takes what it lacks under an open question for gaps. In a stack, the question's departure supplies that.
+    pub fn with_questions(mut self) -> Self {
+        for asked in self.saved.scope.questions.iter().flatten() {
+            for path in &asked.lacking {
+                self.gaps.0.entry(path.clone()).or_insert((Cause::Unread, asked.question.describe()));
+                self.withheld.0.insert(path.clone(), ());
+            }
+        }
+        self
     }
 
     pub fn id(&self) -> SnapshotId {
@@ -219,6 +232,7 @@ impl SnapshotIndex {
     /// Tells the paths that a snapshot may lack although they existed: its backup left them out, or could not look.
     pub(crate) fn unseen_by(&self, id: SnapshotId) -> impl Fn(&[u8]) -> bool + Sync {
         let layer = self.get(id).map(|saved| Layer::new(saved, 0, Role::Earlier, &Lost::new()));
+        let layer = layer.map(Layer::with_questions);
         move |path| {
             layer
                 .as_ref()

@@ -2,24 +2,20 @@
 //! only the directories in which snapshots meet, and keeps the nodes that it makes in memory.
 
 use super::layer::{Layer, Role, View};
+use super::overlay::{DEPTH_MAX, build, list};
 use super::stack::{Choice, leaves_to_others, witnesses};
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
 use crate::files::source::join;
 use crate::format::tree::name_is_sound;
-use crate::format::{ChunkSource, DirBuilder, DirIter, Entry, Node};
+use crate::format::{ChunkSource, DirBuilder, Entry, Node};
 use crate::pattern::names;
 use crate::walk::{Step, Walk, entry_at};
 use bytes::Bytes;
 use farshore_core::id::{ChunkId, SnapshotId};
-use farshore_core::limits::TREE_DEPTH_MAX;
 use futures_util::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-/// Each level takes a frame of the stack. Below it, one snapshot supplies a whole directory.
-const DEPTH_MAX: usize = 128;
-const _: () = assert!(DEPTH_MAX < TREE_DEPTH_MAX);
 
 /// A path of a snapshot could not be read.
 pub(super) struct Failure {
@@ -125,10 +121,7 @@ impl Merge<'_> {
             };
             if let Some(Node::Dir { root }) = node {
                 listings.roots.insert(layer.age, root);
-                let mut entries = DirIter::new(self.trees.clone(), root);
-                while let Some(entry) = entries.next().await.map_err(failed)? {
-                    listings.entries.entry(layer.age).or_default().insert(entry.name.clone(), entry);
-                }
+                listings.entries.insert(layer.age, list(self.trees, Some(root)).await.map_err(failed)?);
             }
         }
         Ok(listings.entries.entry(layer.age).or_default())
@@ -182,7 +175,7 @@ impl Merge<'_> {
                 inner.retain(|layer| layer.view(path) == View::Above);
                 found.clear();
             }
-            (Some((top, entry)), _) if root_of(entry).is_none() || is_whole(&choice, &found, path) => {
+            (Some((top, entry)), _) if entry.node.dir().is_none() || is_whole(&choice, &found, path) => {
                 return Ok(vec![(None, entry.clone()), (Some(top.age), entry.clone())]);
             }
             // The directories that lead to a mount point may come and go with it.
@@ -201,10 +194,10 @@ impl Merge<'_> {
         {
             return Ok(Vec::new());
         }
-        let roots = found.iter().filter_map(|(layer, entry)| Some((layer.age, root_of(entry)?))).collect();
+        let roots = found.iter().filter_map(|(layer, entry)| Some((layer.age, entry.node.dir()?))).collect();
         let mut roots = self.dir(&inner, path, Listings { roots, ..Listings::default() }).await?;
         // A directory that could not be read has the permissions that prevented it.
-        found.retain(|(_, entry)| root_of(entry).is_some());
+        found.retain(|(_, entry)| entry.node.dir().is_some());
         found.sort_by_key(|(layer, _)| layer.view(path) != View::Seen);
         if found.is_empty()
             && let Some(layer) = layers.iter().find(|layer| roots.contains_key(&Some(layer.age)))
@@ -215,7 +208,7 @@ impl Merge<'_> {
         }
         let Some((top, entry)) = found.first() else { return Ok(Vec::new()) };
         if roots.is_empty() {
-            let empty = self.empty_dir();
+            let empty = build(self.keys, &BTreeMap::new(), self.nodes)?;
             roots.extend([(None, empty), (Some(top.age), empty)]);
         }
         Ok(roots
@@ -223,17 +216,6 @@ impl Merge<'_> {
             .map(|(part, root)| (part, Entry { node: Node::Dir { root }, ..entry.clone() }))
             .collect())
     }
-
-    fn empty_dir(&mut self) -> ChunkId {
-        let mut made = Vec::new();
-        let root = DirBuilder::new(self.keys.clone()).finish(&mut made).id;
-        self.nodes.extend(made.into_iter().map(|node| (node.id, node.plain)));
-        root
-    }
-}
-
-fn root_of(entry: &Entry) -> Option<ChunkId> {
-    if let Node::Dir { root } = entry.node { Some(root) } else { None }
 }
 
 /// Whether another job's path leads through this link.

@@ -1,8 +1,9 @@
 //! The snapshots of a repository by machine and series, which restores, retention and the console share.
 //!
 //! This file sorts snapshots into machines and series. `layer` says what one snapshot knows of a path, and
-//! `stack` which snapshot a path comes from. From these, `holds` derives what retention must keep, `state` what a
-//! restore gives, and `account` what it leaves out. None of them does I/O, apart from reading trees through a `ChunkSource`.
+//! `stack` which snapshot a path comes from. From these, `state` derives what a restore gives, and `account` what
+//! it leaves out. `overlay` adds the files that have left. None of them does I/O, apart from reading trees through
+//! a `ChunkSource`.
 //!
 //! A *series* is the snapshots of one job on one machine, or the manual backups of one set of paths. A
 //! job has an `id`, which a new name or new paths do not change.
@@ -22,17 +23,12 @@
 //! A *gap* is a path that a snapshot should have looked at, and could not:
 //!
 //! - It was unreadable, even if that is accepted.
-//! - A file system was mounted there before, and is not now. If at least half its files and bytes are
-//!   still there, its data counts as moved.
 //! - It is a job's path, and was missing or empty. So is the directory before a wildcard in a
 //!   `--files-from` list, and any directory in a list of up to 64 literal paths. Any other directory that
 //!   empties without having been a mount point has seen a deletion.
 //! - It belongs to a recovered job that still waits for its files.
-//! - The job had it, and now leaves it out without the user's word (`backup/audit.rs`).
-//!
-//! A snapshot has *collapsed* if it is empty, has lost over half its size and at least 1 MiB, or has lost
-//! over nine tenths and at least 16 KiB. What it no longer looks at does not count, nor does a failed run
-//! before it. It gets the tag `farshore:collapsed`.
+//! - Up to feature level 15: a mount had gone, or the job's rules had begun to leave it out. Later backups save
+//!   such files as departures (`backup/departures/`).
 //!
 //! Up to feature level 12, a snapshot records no installation, mounts or exclusions. It belongs to the
 //! first installation that continues its host name and job. Its excludes are taken from its record of
@@ -47,6 +43,7 @@ mod jobs;
 mod layer;
 mod merge;
 mod moves;
+mod overlay;
 mod remarks;
 mod stack;
 mod state;
@@ -55,16 +52,18 @@ pub(crate) use gaps::Gaps;
 pub use jobs::HomeMove;
 pub use layer::Role;
 pub(crate) use layer::excludes_below;
+pub(crate) use overlay::Overlay;
 pub use remarks::{Remark, RemarkKind};
+pub(crate) use state::Merged;
 pub use state::{LastState, Part, Wanted};
 
 use crate::api::{CatalogueApi, Dates};
 use crate::crypto::RepoKeys;
 use crate::error::Result;
 use crate::format::SnapshotInfo;
-use crate::format::scope::{Installation, Mount, Scope, SourceKind};
+use crate::format::scope::{Installation, Scope, SourceKind};
 use crate::list::{Snapshot, Unreadable, records};
-use crate::paths::is_within;
+use crate::paths::PathMap;
 use farshore_core::id::SnapshotId;
 use farshore_core::retention::BackupResult;
 use farshore_core::retention::lineage::{Lineage, owners};
@@ -101,6 +100,8 @@ pub struct Saved {
     /// Its machine's present name.
     pub machine: String,
     pub(crate) scope: Scope,
+    /// What its scope and its label say of its relations.
+    pub(crate) lineage: Lineage,
     /// The installation that owns it today.
     pub(crate) owner: Option<u64>,
     record: Option<Arc<JobsRecord>>,
@@ -127,6 +128,7 @@ impl Saved {
             machine: machine_of(&snapshot.info.host).into(),
             began_ms: snapshot.info.time_ms.min(date_ms),
             is_moved: false,
+            lineage: scope.lineage(),
             snapshot,
             date_ms,
             scope,
@@ -171,35 +173,42 @@ impl Saved {
         self.began_ms.saturating_add(self.duration_ms())
     }
 
-    /// Whether its job has accounted for an `older` snapshot, run by run.
-    fn has_audited(&self, older: &Saved) -> bool {
-        self.scope.evidence.audited_since_ms.is_some_and(|since_ms| {
-            self.series() == older.series()
-                && (older.scope.evidence.audited_since_ms == Some(since_ms)
-                    || older.info().time_ms == since_ms)
-        })
+    /// Whether its backup has secured the files that left, as none did up to feature level 15.
+    fn is_tracked(&self) -> bool {
+        self.scope.questions.is_some()
     }
 
-    /// The same for the paths that have left its list.
-    fn has_listed_after(&self, older: &Saved) -> bool {
-        self.scope.origin.is_listed && self.has_audited(older)
+    /// Whether a later backup has checked an `older` snapshot of its series for files that left.
+    fn has_audited(&self, older: &Saved) -> bool {
+        let since_ms = self.scope.evidence.audited_since_ms;
+        let is_in_run = since_ms.is_some()
+            && (older.scope.evidence.audited_since_ms == since_ms || Some(older.info().time_ms) == since_ms);
+        self.series() == older.series() && (is_in_run || self.is_tracked() && older.lineage.is_compared)
+    }
+
+    /// For each gap of an earlier release, the own time of the last snapshot that looked there. `all` are those of
+    /// its machine, newest first.
+    pub(crate) fn fillers(&self, all: &[&Saved]) -> Vec<(Vec<u8>, u64)> {
+        if self.scope.kind != SourceKind::Unknown {
+            return self.scope.fillers.clone();
+        }
+        let filler = |path: &Vec<u8>| {
+            let has_looked = |one: &&&Saved| {
+                let gaps = PathMap::of(one.info().unreadable.iter().map(|gap| &gap.path));
+                one.date_ms < self.date_ms && one.series() == self.series() && gaps.holder(path).is_none()
+            };
+            Some((path.clone(), all.iter().find(has_looked)?.info().time_ms))
+        };
+        self.info().unreadable.iter().filter_map(|gap| filler(&gap.path)).collect()
+    }
+
+    /// Whether both are of one job on one installation, or are manual backups of the same paths.
+    pub(crate) fn is_in_series_of(&self, other: &Saved) -> bool {
+        self.series() == other.series()
     }
 
     fn is_rewrite_of(&self, other: &Saved) -> bool {
         self.info().has_same_origin(other.info())
-    }
-
-    /// The one that a recovery has put in its place counts as the same. So does any, for a snapshot that records
-    /// no file systems: one of an earlier release, an import, or one of a `Source` that has none.
-    fn is_on_same_volume(&self, other: &Saved, path: &[u8]) -> bool {
-        let ids = self.scope.evidence.volume_at(path).zip(other.scope.evidence.volume_at(path));
-        ids.is_none_or(|(own, its)| own == its)
-            || self.scope.origin.recovered_ms != other.scope.origin.recovered_ms
-    }
-
-    fn has_same_volumes_below(&self, other: &Saved, dir: &[u8]) -> bool {
-        let tops = [self, other].into_iter().flat_map(|one| one.scope.evidence.volumes.keys());
-        tops.filter(|top| is_within(top, dir)).all(|top| self.is_on_same_volume(other, top))
     }
 
     /// The tags of a manual backup of a stream, which may be all that tells it from another.
@@ -250,6 +259,8 @@ impl Saved {
 pub struct SnapshotIndex {
     /// Oldest first.
     pub saved: Vec<Saved>,
+    /// The snapshots of only the files that have left, oldest first.
+    pub departures: Vec<Saved>,
     pub(crate) unreadable: Vec<Unreadable>,
 }
 
@@ -280,8 +291,7 @@ impl SnapshotIndex {
     pub fn new(mut saved: Vec<Saved>) -> Self {
         saved
             .sort_by_key(|one| (one.date_ms, one.snapshot.committed_ms, one.info().time_ms, one.snapshot.id));
-        let lineages = Vec::from_iter(saved.iter().map(|one| one.scope.lineage()));
-        let owners = owners(saved.iter().map(Saved::began_ms).zip(&lineages));
+        let owners = owners(saved.iter().map(|one| (one.began_ms, &one.lineage)));
         let names = saved.iter().filter_map(Saved::installation).map(|own| (own.id, own.machine.clone()));
         let names = BTreeMap::from_iter(names);
         for (one, owner) in saved.iter_mut().zip(owners) {
@@ -294,7 +304,8 @@ impl SnapshotIndex {
         let owners = Vec::from_iter(saved.iter().map(|one| one.owner.or(first.get(&one.source()).copied())));
         saved.iter_mut().zip(owners).for_each(|(one, owner)| one.owner = owner);
         correct_clocks(&mut saved);
-        SnapshotIndex { saved, unreadable: Vec::new() }
+        let (departures, saved) = saved.into_iter().partition(|one| one.info().is_departure());
+        SnapshotIndex { saved, departures, unreadable: Vec::new() }
     }
 
     pub(crate) async fn load(api: &dyn CatalogueApi, keys: &RepoKeys) -> Result<Self> {
@@ -307,10 +318,11 @@ impl SnapshotIndex {
             let farshore_core::catalogue::SnapshotRecord { id, committed_ms, group, .. } = record;
             match SnapshotInfo::open_record(keys, &record) {
                 Ok((info, attachment, scope)) => {
+                    let lineage = scope.lineage_with(record.label.lineage());
                     let snapshot = Snapshot { id, committed_ms, group, marks, info };
                     let decode = |bytes: &Option<Vec<u8>>| JobsRecord::decode(bytes.as_ref()?).map(Arc::new);
                     let record = decoded.entry(attachment).or_insert_with_key(decode).clone();
-                    saved.push(Saved { record, ..Saved::new(snapshot, scope, &dates) });
+                    saved.push(Saved { record, lineage, ..Saved::new(snapshot, scope, &dates) });
                 }
                 Err(why) => unreadable.push(Unreadable { id, committed_ms, marks, why: why.to_string() }),
             }
@@ -372,11 +384,5 @@ impl SnapshotIndex {
     /// Whether an exact clone or an old image of the machine has lately added to the series of `member`.
     pub fn is_forked(&self, member: &Saved) -> bool {
         holds::fork(&self.of_machine(&member.machine), member).is_some()
-    }
-
-    /// The last that was recorded of each mount point of a machine.
-    pub fn mounts(&self, machine: &str) -> Vec<Mount> {
-        let all = self.of_machine(machine).into_iter().rev().flat_map(|one| &one.scope.mounts);
-        BTreeMap::from_iter(all.map(|mount| (&mount.path, mount))).into_values().cloned().collect()
     }
 }

@@ -3,6 +3,7 @@
 //! as usual. Nothing stored is changed.
 
 use super::jobs::HomeMove;
+use super::overlay::{build, list};
 use super::state::{LastState, Wanted};
 use super::{Saved, SnapshotIndex};
 use crate::crypto::RepoKeys;
@@ -11,7 +12,7 @@ use crate::files::Meta;
 use crate::files::source::join;
 use crate::format::path_list::summary_root;
 use crate::format::scope::SourceKind;
-use crate::format::{ChunkSource, DirBuilder, DirIter, Entry, Node};
+use crate::format::{ChunkSource, Entry, Node};
 use crate::paths::{ancestors, is_within};
 use crate::pattern::names;
 use crate::walk::entry_at;
@@ -49,7 +50,7 @@ impl SnapshotIndex {
             }
         }
         for moved in &moves {
-            for one in self.saved.iter_mut().filter(|one| moved.applies_to(one)) {
+            for one in self.saved.iter_mut().chain(&mut self.departures).filter(|one| moved.applies_to(one)) {
                 match editor.rename(one.info().root, moved.from.as_bytes(), moved.to.as_bytes()).await {
                     Ok(Some(root)) => one.snapshot.info.root = root,
                     Ok(None) => continue,
@@ -216,23 +217,10 @@ impl Editor<'_> {
     }
 
     async fn list(&self, dir: Option<ChunkId>) -> Result<BTreeMap<Vec<u8>, Entry>> {
-        let mut entries = BTreeMap::new();
-        let Some(dir) = dir else { return Ok(entries) };
-        let mut all = DirIter::new(self.made.trees(self.stored.clone()), dir);
-        while let Some(entry) = all.next().await? {
-            entries.insert(entry.name.clone(), entry);
-        }
-        Ok(entries)
+        list(&self.made.trees(self.stored.clone()), dir).await
     }
 
     fn build(&mut self, entries: &BTreeMap<Vec<u8>, Entry>) -> Result<ChunkId> {
-        let mut builder = DirBuilder::new(self.keys.clone());
-        let mut made = Vec::new();
-        for entry in entries.values() {
-            builder.push(entry, &mut made)?;
-        }
-        let root = builder.finish(&mut made).id;
-        Arc::make_mut(&mut self.made.nodes).extend(made.into_iter().map(|node| (node.id, node.plain)));
-        Ok(root)
+        build(self.keys, entries, Arc::make_mut(&mut self.made.nodes))
     }
 }

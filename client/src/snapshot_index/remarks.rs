@@ -5,6 +5,7 @@ use super::layer::{Cause, Layer, Role, View};
 use super::merge::node_at;
 use super::stack::{Choice, OpenGap, by_series, last_with_a_path};
 use super::{COMMIT_DELAY_MS_MAX, Saved, SnapshotIndex, machine_of, source_of};
+use crate::format::path_list::summary_root;
 use crate::format::scope::SourceKind;
 use crate::format::{ChunkSource, Node};
 use crate::paths::{PathMap, overlap};
@@ -90,8 +91,7 @@ impl fmt::Display for Remark {
 /// One remark for each of a snapshot's paths.
 fn about(kind: RemarkKind, saved: &Saved, text: &str) -> Vec<Remark> {
     let text = format!("snapshot {} {text}", saved.snapshot.id.short());
-    let paths =
-        saved.info().paths.iter().map(|path| crate::format::path_list::summary_root(path).unwrap_or(path));
+    let paths = saved.info().paths.iter().map(|path| summary_root(path).unwrap_or(path));
     paths.map(|path| Remark::new(kind, path, saved.snapshot.id, text.clone())).collect()
 }
 
@@ -141,7 +141,8 @@ pub(super) fn of_used(stack: &[&Saved], layer: &Layer) -> Vec<Remark> {
     let saved = layer.saved;
     let info = saved.info();
     let mut remarks = Vec::new();
-    let has_listed_cause = info.stats.unreadable > 0 || info.stats.inconsistent > 0;
+    let has_questions = saved.scope.questions.as_ref().is_some_and(|all| !all.is_empty());
+    let has_listed_cause = info.stats.unreadable > 0 || info.stats.inconsistent > 0 || has_questions;
     if info.result() == BackupResult::Failed || info.result() == BackupResult::Incomplete && !has_listed_cause
     {
         let text = format!(
@@ -179,6 +180,32 @@ pub(super) fn of_used(stack: &[&Saved], layer: &Layer) -> Vec<Remark> {
     remarks
 }
 
+/// What the unsettled question of a departure means for a restore. `all` are the snapshots of its machine.
+pub(super) fn of_question(departure: &Saved, all: &[&Saved]) -> Vec<Remark> {
+    let Some(question) = departure.lineage.question else { return Vec::new() };
+    let id = departure.snapshot.id;
+    let what = question.describe();
+    let next = format!("to give the earlier files up: farshore schedule drop {}", id.short());
+    let mut remarks = if question.is_damage() {
+        let first = all.iter().find(|one| one.info().scan_start_ms == departure.info().scan_start_ms);
+        let first = first.map_or(id, |one| one.snapshot.id).short();
+        let text = format!(
+            "snapshot {first} has found that {what}; for the state before it, add --before {first}; {next}"
+        );
+        let paths = departure.info().paths.iter().map(|path| summary_root(path).unwrap_or(path));
+        Vec::from_iter(paths.map(|path| Remark::new(RemarkKind::Suspect, path, id, text.clone()).unsettled()))
+    } else {
+        let text = format!("from before {} found that {what}; {next}", source_of(departure.info()));
+        let paths = departure.scope.evidence.withheld.iter();
+        Vec::from_iter(paths.map(|path| Remark::new(RemarkKind::Older, path, id, text.clone())))
+    };
+    for remark in remarks.iter_mut().filter(|_| departure.lineage.answer.is_some()) {
+        remark.is_accepted = true;
+        remark.is_unsettled = false;
+    }
+    remarks
+}
+
 /// Names the last snapshots of series and dropped paths that supply nothing.
 pub(super) fn of_unused(stack: &[&Saved], layers: &[&Layer], used: &[&Layer]) -> Vec<Remark> {
     let is_known = |layer: &&&Layer| {
@@ -187,6 +214,7 @@ pub(super) fn of_unused(stack: &[&Saved], layers: &[&Layer], used: &[&Layer]) ->
     };
     let known = BTreeSet::from_iter(layers.iter().filter(is_known).chain(used).map(|layer| layer.id()));
     let last = by_series(stack).into_iter().flat_map(last_with_a_path);
+    let last = last.filter(|(saved, _)| !saved.is_tracked() || !saved.lineage.is_compared);
     let remark = |(saved, path): (&Saved, &[u8])| {
         let source = saved.job().map_or("a manual backup".into(), |_| source_of(saved.info()));
         let text = format!("snapshot {} ({source}) is superseded by newer ones", saved.snapshot.id.short());
@@ -196,22 +224,12 @@ pub(super) fn of_unused(stack: &[&Saved], layers: &[&Layer], used: &[&Layer]) ->
 }
 
 /// The jobs that may have existed at a past time, and have only later snapshots.
-pub(super) fn of_later(then: &[&Saved], now: &[&Saved], before_ms: u64) -> Vec<Remark> {
+pub(super) fn of_later(then: &[&Saved], now: &[&Saved]) -> Vec<Remark> {
     let record = then.iter().find_map(|one| one.record.as_ref());
     let mut remarks = Vec::new();
     for oldest in by_series(now).iter().filter_map(|series| series.last()) {
         let Some(job) = oldest.job() else { continue };
-        let evidence = &oldest.scope.evidence;
-        let has_existed = match evidence.audited_since_ms {
-            Some(since_ms) if since_ms == oldest.info().time_ms && evidence.is_from_start => false,
-            // A clock that was ahead shows nothing.
-            Some(since_ms)
-                if since_ms < oldest.began_ms() && (since_ms < before_ms || evidence.is_from_start) =>
-            {
-                since_ms < before_ms
-            }
-            _ => record.is_none_or(|record| record.job(job).is_some()),
-        };
+        let has_existed = record.is_none_or(|record| record.job(job).is_some());
         if has_existed && !then.iter().any(|one| one.job() == Some(job)) {
             let id = oldest.snapshot.id.short();
             let text = format!(
@@ -272,18 +290,28 @@ pub(super) fn of_namesakes(all: &[&Saved]) -> Vec<Remark> {
 }
 
 impl SnapshotIndex {
-    /// The jobs that have no snapshot, and the newer snapshots that cannot be opened.
+    /// The jobs and their paths that have no snapshot, and the newer snapshots that cannot be opened.
     pub(super) fn of_absent(&self, all: &[&Saved]) -> Vec<Remark> {
         let mut remarks = Vec::new();
         if let Some((newest, record)) = all.iter().find_map(|one| Some((one, one.record.as_ref()?))) {
             let repository = newest.recorded_job().and_then(|job| job.repository.as_ref());
             for job in record.all.iter().filter(|job| job.repository.as_ref() == repository) {
                 let is_own = machine_of(job.host().unwrap_or(&record.host)) == newest.machine;
-                if is_own && !all.iter().filter_map(|one| one.job()).any(|id| job.has_id(id)) {
-                    let text = format!("job {} has no snapshot from this installation", job.name);
-                    let path = job.paths.first().map_or(&b"/"[..], String::as_bytes);
-                    remarks.push(Remark::new(RemarkKind::Missing, path, newest.snapshot.id, text));
-                }
+                let last = all.iter().find(|one| one.job().is_some_and(|id| job.has_id(id)));
+                let (paths, lack) = match last {
+                    _ if !is_own => continue,
+                    Some(last) => (job.paths_outside(last), "has not run since it got this path"),
+                    None => (
+                        vec![job.paths.first().map_or(b"/".into(), |path| path.as_bytes().into())],
+                        "has no snapshot from this installation",
+                    ),
+                };
+                let text = format!("job {} {lack}", job.name);
+                remarks.extend(
+                    paths
+                        .iter()
+                        .map(|path| Remark::new(RemarkKind::Missing, path, newest.snapshot.id, text.clone())),
+                );
             }
         }
         let newer =

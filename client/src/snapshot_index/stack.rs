@@ -6,8 +6,8 @@
 //! - Snapshots count by when they began, since a slow one may end after a later one.
 //! - What a newer snapshot excludes comes back only if a job that still exists covers it, or if a manual backup
 //!   has named that folder.
-//! - A removed job, or a path that a job has dropped, is restored where no newer snapshot covers its
-//!   place. The list of snapshots marks it.
+//! - A removed job is restored where no newer snapshot covers its place, and so is a path that a job has dropped
+//!   under an earlier release. The list of snapshots marks both.
 //! - A job's `before` hook may create or mount its path. Another snapshot that has no data there has not
 //!   seen a deletion.
 //! - Hard links between files from different snapshots become copies.
@@ -71,8 +71,8 @@ impl SnapshotIndex {
         for series in by_series(all) {
             let head = series[0];
             if head.scope.kind == SourceKind::Files && !head.scope.origin.is_listed {
-                roles
-                    .extend(last_with_a_path(series).iter().map(|(one, _)| (one.snapshot.id, Role::Retired)));
+                let dropped = last_with_a_path(series).into_iter().filter(|(one, _)| !one.is_tracked());
+                roles.extend(dropped.map(|(one, _)| (one.snapshot.id, Role::Retired)));
             } else if head.scope.origin.is_listed {
                 // A wildcard matches nothing on a disk that is away, which fails the run.
                 let good = series.iter().find(|one| one.info().result() != BackupResult::Failed);
@@ -98,7 +98,6 @@ fn is_hidden(old: &Layer, new: &Layer) -> bool {
         && (new.unlisted.0.is_empty() || new.saved.has_audited(old.saved))
         && old.saved.scope.fillers == new.saved.scope.fillers
         && old.saved.stream_tags() == new.saved.stream_tags()
-        && new.saved.has_same_volumes_below(old.saved, b"/")
         && !overlaps_in_time(new, old)
 }
 
@@ -118,7 +117,10 @@ fn presume(layers: &mut [Layer]) {
             }
         }
         let is_unknown = |path: &[u8]| saved.scope.mounts.iter().all(|mount| mount.path != path);
-        mounts.extend(saved.scope.mounts.iter().map(|mount| (&mount.path, mount.amount[0] > 0)));
+        // The backup that has compared a snapshot has asked about its mounts.
+        if layer.role != Role::Earlier || !saved.lineage.is_compared {
+            mounts.extend(saved.scope.mounts.iter().map(|mount| (&mount.path, mount.amount[0] > 0)));
+        }
         for (path, _) in mounts.iter().filter(|(path, has_files)| **has_files && is_unknown(path)) {
             layer.presume(path, Some("nothing was mounted there"));
         }

@@ -6,7 +6,7 @@ use super::layer::{Layer, Lost, Role, View};
 use super::merge::{Failure, Merge, failure, has_data, node_at};
 use super::remarks::{self, Remark, RemarkKind};
 use super::stack::{open_gaps, split};
-use super::{Saved, SnapshotIndex, machine_of};
+use super::{Overlay, Saved, SnapshotIndex, machine_of};
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
 use crate::format::ChunkSource;
@@ -29,6 +29,8 @@ pub struct Wanted {
     pub before_ms: Option<u64>,
     /// Moves that no snapshot may have recorded yet.
     pub moves: Vec<super::jobs::HomeMove>,
+    /// Whether the files that have left without a question come back too.
+    pub with_deleted: bool,
     pub(crate) lost: Lost,
 }
 
@@ -59,6 +61,8 @@ pub struct LastState {
     pub files: Option<Snapshot>,
     /// The most serious come first.
     pub remarks: Vec<Remark>,
+    /// How many files have left the machine's jobs, and are kept but not part of this state.
+    pub deleted_files: u64,
     /// The tree nodes that are in no store.
     pub nodes: Arc<BTreeMap<ChunkId, Bytes>>,
     /// The paths of each job, by its machine and its id.
@@ -92,10 +96,10 @@ impl LastState {
 }
 
 /// Stored trees, with the nodes of a merge in front of them.
-struct Overlay(Arc<BTreeMap<ChunkId, Bytes>>, Arc<dyn ChunkSource>);
+pub(crate) struct Merged(pub Arc<BTreeMap<ChunkId, Bytes>>, pub Arc<dyn ChunkSource>);
 
 #[async_trait]
-impl ChunkSource for Overlay {
+impl ChunkSource for Merged {
     async fn chunk(&self, id: &ChunkId) -> Result<Bytes> {
         match self.0.get(id) {
             Some(node) => Ok(node.clone()),
@@ -112,7 +116,7 @@ impl ChunkSource for Overlay {
 impl LastState {
     /// Reads the trees of its parts.
     pub fn trees(&self, stored: Arc<dyn ChunkSource>) -> Arc<dyn ChunkSource> {
-        Arc::new(Overlay(self.nodes.clone(), stored))
+        Arc::new(Merged(self.nodes.clone(), stored))
     }
 }
 
@@ -126,6 +130,10 @@ impl Saved {
 impl SnapshotIndex {
     /// The snapshots that pass a filter, newest first.
     fn select(&self, filter: &Filter) -> Vec<&Saved> {
+        self.select_from(&self.saved, filter)
+    }
+
+    fn select_from<'a>(&self, list: &'a [Saved], filter: &Filter) -> Vec<&'a Saved> {
         let present_name = |host: &String| {
             let is_present = self.saved.iter().any(|one| one.machine == *host);
             let renamed = self.saved.iter().rfind(|one| !is_present && machine_of(&one.info().host) == host);
@@ -138,7 +146,7 @@ impl SnapshotIndex {
             None => false,
         };
         let rest = Filter { hosts: Vec::new(), ..filter.clone() };
-        let all = self.saved.iter().rev().filter(|one| rest.admits(one.info()));
+        let all = list.iter().rev().filter(|one| rest.admits(one.info()));
         all.filter(|one| hosts.is_empty() || hosts.iter().any(|host| is_named(one, host))).collect()
     }
 
@@ -218,10 +226,14 @@ impl SnapshotIndex {
                 wanted.lost.entry(id).or_default().push(path);
             }
         }
+        let mut departures = self.select_from(&self.departures, &wanted.filter);
+        departures
+            .retain(|one| one.machine == machine && wanted.before_ms.is_none_or(|ms| one.began_ms() < ms));
+        state.add_departures(&departures, &all, wanted, trees, keys).await?;
         if let Some(before_ms) = wanted.before_ms {
             let now =
                 Vec::from_iter(self.select(&wanted.filter).into_iter().filter(|one| one.machine == machine));
-            state.remarks.extend(remarks::of_later(&all, &now, before_ms));
+            state.remarks.extend(remarks::of_later(&all, &now));
             for part in &state.parts {
                 state.remarks.extend(remarks::of_clock(part.snapshot.id, &now, before_ms));
             }
@@ -282,7 +294,7 @@ impl LastState {
         for (layer, root) in &parts {
             self.remarks.extend(remarks::of_used(stack, layer));
             self.remarks.extend(torn(layer, &trees, b"/", *root, &Select::default().compile()).await);
-            let mut part = Part::new(layer, *root);
+            let mut part = Part::new(layer.saved, layer.role, *root);
             part.is_entire = is_entire(layer, *root, &*trees).await;
             self.parts.push(part);
         }
@@ -306,27 +318,75 @@ impl LastState {
         if let Some(root) = roots.get(&None)
             && !stack[0].is_dump()
         {
-            let files = self.files.insert(Part::new(layers[0], *root).snapshot);
+            let files = self.files.insert(Part::new(layers[0].saved, layers[0].role, *root).snapshot);
             files.info.paths = used.iter().flat_map(|layer| layer.saved.info().paths.clone()).collect();
         }
+        Ok(())
+    }
+
+    /// Adds the files of the departures with an unsettled question, or of all, as one part. Newest first.
+    async fn add_departures(
+        &mut self,
+        departures: &[&Saved],
+        all: &[&Saved],
+        wanted: &Wanted,
+        trees: &Arc<dyn ChunkSource>,
+        keys: &RepoKeys,
+    ) -> Result<()> {
+        let (asked, others): (Vec<&Saved>, Vec<&Saved>) =
+            departures.iter().partition(|one| one.lineage.is_unsettled());
+        let is_known = |new: &Remark| {
+            self.remarks
+                .iter()
+                .any(|old| old.kind == new.kind && old.path == new.path && old.is_fault() >= new.is_fault())
+        };
+        let remarks = Vec::from_iter(
+            asked.iter().flat_map(|one| remarks::of_question(one, all)).filter(|new| !is_known(new)),
+        );
+        self.remarks.extend(remarks);
+        if !wanted.with_deleted {
+            self.deleted_files =
+                farshore_core::units::total(others.iter().map(|one| one.info().stats.files_new));
+        }
+        let used = if wanted.with_deleted { departures } else { &asked };
+        let Some(newest) = used.first() else { return Ok(()) };
+        let present = self.files.as_ref().map(|files| files.info.root);
+        let mut overlay = Overlay::new(self.trees(trees.clone()), keys, present, wanted.with_deleted).await?;
+        let roots = overlay.add(&Vec::from_iter(used.iter().map(|one| &one.snapshot))).await?;
+        Arc::make_mut(&mut self.nodes).append(&mut overlay.nodes);
+        let unread = overlay.unread.into_iter().map(|(id, path, why)| (id, path, why.to_string()));
+        let lost = wanted.lost.get(&newest.snapshot.id).into_iter().flatten();
+        let lost =
+            lost.map(|path| (newest.snapshot.id, path.clone(), "the stores cannot supply it now".into()));
+        self.remarks.extend(
+            unread.chain(lost).map(|(id, path, why)| Remark::new(RemarkKind::Missing, &path, id, why)),
+        );
+        let Some([whole, added]) = roots else { return Ok(()) };
+        let mut part = Part::new(newest, Role::Departed, added);
+        part.snapshot.info.stats.total_bytes = overlay.bytes;
+        part.is_dump = false;
+        // It comes first, so that the other parts set the attributes of the directories.
+        part.date_ms = 0;
+        self.files.get_or_insert_with(|| part.snapshot.clone()).info.root = whole;
+        self.parts.push(part);
         Ok(())
     }
 }
 
 impl Part {
-    fn new(layer: &Layer, root: ChunkId) -> Self {
-        let mut snapshot = layer.saved.snapshot.clone();
+    fn new(saved: &Saved, role: Role, root: ChunkId) -> Self {
+        let mut snapshot = saved.snapshot.clone();
         snapshot.info.root = root;
         // The remarks name the gaps.
         snapshot.info.unreadable.clear();
         snapshot.info.stats.unreadable = 0;
         Part {
             snapshot,
-            role: layer.role,
+            role,
             is_entire: false,
             is_diverted: false,
-            is_dump: layer.saved.is_dump(),
-            date_ms: layer.saved.date_ms,
+            is_dump: saved.is_dump(),
+            date_ms: saved.date_ms,
         }
     }
 }

@@ -70,6 +70,7 @@ fn probe_of(reply: wire::ProbeSnapshotReply) -> Result<SnapshotProbe> {
         unreadable_pack: pack.transpose().map_err(|why| Error::Protocol(why.to_string()))?,
         failed: reply.failed.into_iter().map(NodeId).collect(),
         lacking: reply.lacking.into_iter().map(NodeId).collect(),
+        tags: reply.tags.into_iter().map(u64::to_le_bytes).collect(),
     })
 }
 

@@ -153,16 +153,6 @@ impl Source for RealSource {
         self.at(path, is_local_ntfs).await.unwrap_or(false)
     }
 
-    /// The serial number of the volume.
-    async fn volume_id(&self, path: &[u8]) -> Option<u64> {
-        for dir in crate::paths::ancestors(path) {
-            if let Ok(stat) = self.stat(dir).await {
-                return Some(stat.meta.dev);
-            }
-        }
-        Some(crate::files::source::unknown_volume())
-    }
-
     async fn is_own(&self, path: &[u8], depth: usize) -> bool {
         let is_left_out = move |_: &Self, path: &[u8]| {
             let path = locate(path)?;

@@ -32,7 +32,10 @@ pub(crate) async fn page(console: &Console, query: &Query) -> Result<Page> {
     let body = html! {
         (at.header(console, "Files", Link::to("files")))
         section.card { (toolbar(&at)) (content) }
-        @if console.check_writable().is_ok() { p.dim { "After a loss, you can " a href="./restore-all" { "restore everything" } " at once." } }
+        p.dim {
+            "What has left a job is under " a href="./deleted" { "deleted files" } "."
+            @if console.check_writable().is_ok() { " After a loss, you can " a href="./restore-all" { "restore everything" } " at once." }
+        }
         (super::task::list("Restores since the console started", &console.tasks.of_kind(Kind::Restore)))
     };
     Ok(Page::new("files", visible(at.path()), body))

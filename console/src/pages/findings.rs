@@ -1,8 +1,8 @@
 //! What needs attention, each with its next step as a button.
 
 use super::jobs::link;
-use super::machine;
 use super::store_form::{self, Purpose};
+use super::{deleted, machine};
 use crate::args::Keys;
 use crate::command::Command;
 use crate::console::Console;
@@ -39,8 +39,12 @@ pub(crate) fn card(console: &Console, all: &Assessment, filter: &Filter) -> Html
 
 fn row(finding: &Finding, all: &Assessment, state: Option<&State>) -> Html {
     let about = finding.code.about();
+    let mut asked = all.own_jobs.iter().flat_map(|job| &job.questions).map(|one| one.short_id());
+    let is_question = asked.any(|id| id == finding.instance)
+        || all.departures.iter().any(|one| one.id.short() == finding.instance);
     let buttons =
         match all.own_jobs.iter().find(|job| job.findings.contains(finding) || is_about(finding, job)) {
+            _ if is_question => Some(deleted::buttons(&finding.instance)),
             Some(job) => of_job(finding.code, job),
             None => of_fleet(finding, all)
                 .or_else(|| of_machine(finding.code, &all.own_jobs))
@@ -96,10 +100,6 @@ fn of_job(code: Code, job: &JobView) -> Option<Html> {
         Code::JobStalled => post("cancel-job", "Cancel the run"),
         Code::TimerSilent => post("install-timer", "Install the timer again"),
         Code::ConfigInvalid => post_button(&Link::to("recover-jobs"), "Bring back the jobs"),
-        Code::SourceEncrypted | Code::SourceCollapsed => {
-            let snapshot = job.last_run.as_ref()?.snapshot_id.as_ref()?;
-            link_button(&Link::to("changes").with("to", snapshot), "See the changes")
-        }
         _ => return None,
     })
 }

@@ -45,6 +45,9 @@ pub(crate) fn page(console: &Console, query: &Query) -> Result<Page> {
             } }
             @if view.is_requested { (spinner("The run is about to start.", html! { "It waits for any other job that is running." })) }
             @else if let Some(run) = shown { (state(run)) }
+            @for asked in &view.questions {
+                div.notice.warn { p { (name(sentence(&asked.text))) } div.row { (super::deleted::buttons(&asked.short_id())) } }
+            }
         }
         div #settings data-live {
             section.card { dl {
@@ -77,7 +80,8 @@ pub(crate) fn page(console: &Console, query: &Query) -> Result<Page> {
 fn state(run: &Run) -> Html {
     let noun = if run.kind == Kind::Drill { "drill" } else { "backup" };
     let total = Some(run.bytes_total).filter(|total| *total > 0);
-    let amount = html! { @if run.kind == Kind::Backup { (counted(run.files, "file")) ", " (size(run.bytes)) " in " } (period(run.duration_ms)) };
+    let amount = html! { @if run.kind == Kind::Backup { (counted(run.files, "file")) ", " (size(run.bytes)) " in " } (period(run.duration_ms))
+    @if run.files_left > 0 { ". " a href="./deleted" { (counted(run.files_left, "file")) " left" } } };
     let bar = html! { progress max=[total] value=[total.map(|total| run.bytes_stored.min(total))] aria-label="Progress" {} };
     match (run.exit_code, run.cause.as_deref().map(sentence)) {
         (None, _) => spinner(

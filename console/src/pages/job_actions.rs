@@ -3,6 +3,7 @@
 use super::jobs::link;
 use crate::console::Console;
 use crate::failure::Result;
+use crate::jobs::answers::{self, Addressee};
 use crate::jobs::control;
 use crate::jobs::file::JobsFile;
 use crate::jobs::view::JobView;
@@ -73,10 +74,10 @@ pub(crate) fn confirm_accept(query: &Query) -> Page {
 }
 
 /// Counts the gaps of the last backup as normal.
-pub(crate) fn accept(console: &Console, form: &Query) -> Result<()> {
+pub(crate) async fn accept(console: &Console, form: &Query) -> Result<()> {
     let mut file = writable(console)?;
-    let job = file.config.job(&form.text("job"))?.clone();
-    control::accept(&mut file, &job, &[])?;
+    let job = Addressee::Job(file.config.job(&form.text("job"))?.clone().into());
+    answers::accept(&mut file, &job, &[], &console.global).await?;
     Ok(())
 }
 

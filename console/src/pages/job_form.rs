@@ -61,7 +61,8 @@ fn values_of(job: &Job) -> Link {
         .with("exclude", EXCLUDE.values(&job.flags).join("\n"))
         .with("accept", ACCEPT.values(&job.flags).join("\n"))
         .with("at", job.schedule.as_deref().unwrap_or_default())
-        .with("on_ac_power", if job.on_ac_power { "1" } else { "" });
+        .with("on_ac_power", if job.on_ac_power { "1" } else { "" })
+        .with("may_be_empty", if job.may_be_empty { "1" } else { "" });
     KEEP.iter()
         .fold(values, |values, flag| values.with(flag.0, flag.values(&job.keep).pop().unwrap_or_default()))
 }
@@ -88,6 +89,7 @@ pub(crate) fn render(console: &Console, values: &Query, error: &str) -> Page {
             @if job.is_empty() { label { "Name" input name="name" value=(values.text("name")); small.dim { "Optional" } } }
         }
         label.check { input type="checkbox" name="on_ac_power" value="1" checked[values.has("on_ac_power")]; "Wait for mains power" }
+        label.check { input type="checkbox" name="may_be_empty" value="1" checked[values.has("may_be_empty")]; "Its folders may be empty, or shrink a lot" }
         h2 { "Snapshots to keep" }
         div.rules { @for (label, flag) in RULES.iter().zip(KEEP) { label { (label) input name=(flag.0) inputmode="numeric" value=(values.text(flag.0)); } } }
         p.dim { "Each run moves the job's other snapshots to the trash. With no rule, all stay." }
@@ -144,6 +146,7 @@ fn arguments(form: &Query) -> Result<JobArgs> {
         at: Some(answers::time(form.text("at").trim())),
         backup,
         on_ac_power: Some(form.has("on_ac_power")),
+        may_be_empty: Some(form.has("may_be_empty")),
         keep_last,
         keep_hourly,
         keep_daily,

@@ -14,7 +14,7 @@ use farshore_client::snapshot_index::{Saved, machine_of};
 use farshore_client::{Repository, list::Filter};
 use farshore_core::catalogue::RepoSettings;
 use farshore_core::id::SnapshotId;
-use farshore_core::retention::{Reason, Verdict};
+use farshore_core::retention::{Reason, Rule, Verdict};
 use std::collections::BTreeMap;
 
 #[derive(Default)]
@@ -75,8 +75,14 @@ impl Kept {
 /// Locks are shown on their own.
 fn reasons(plan: &ForgetPlan) -> impl Iterator<Item = (SnapshotId, Vec<String>)> {
     let texts = |verdict: &Verdict| {
-        let all = verdict.reasons.iter().zip(plan.reasons(verdict));
-        all.filter(|(reason, _)| !matches!(reason, Reason::Locked { .. })).map(|(_, text)| text).collect()
+        let plain = |(reason, text): (&Reason, String)| match reason {
+            Reason::Locked { .. } => None,
+            Reason::Counted { rule: Rule::Last, .. } => {
+                Some(format!("among the latest {}", plan.policy.keep_last))
+            }
+            _ => Some(text),
+        };
+        verdict.reasons.iter().zip(plan.reasons(verdict)).filter_map(plain).collect()
     };
     plan.groups
         .iter()

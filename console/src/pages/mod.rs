@@ -2,6 +2,7 @@
 
 pub mod changes;
 pub mod completion;
+pub mod deleted;
 pub mod download;
 pub mod drills;
 pub mod files;

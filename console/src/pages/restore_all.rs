@@ -25,6 +25,7 @@ pub(crate) async fn page(console: &Console) -> Result<Page> {
         @if machines.len() > 1 { label { "Machine" select name="host" { @for machine in &machines { option value=(machine) { (visible(machine)) } } } } }
         @if is_own { (field("Directory on this machine", "target", "/", "With /, each file returns to its original place, and recovered jobs start again")) }
         @else { (field("Directory on this machine", "target", "", "The files come to this computer, not to the machine that has backed them up")) }
+        label.check { input type="checkbox" name="deleted" value="1"; "Also bring back the deleted files that are still kept" }
         label.check { input type="checkbox" name="overwrite" value="1" required; "I accept that files that exist there are replaced. Newer ones are kept in .farshore-newer beside them" }
         div { button.primary { "Restore everything" } }
     };
@@ -51,7 +52,8 @@ pub(crate) async fn page(console: &Console) -> Result<Page> {
 pub(crate) async fn start(console: &Console, form: &Query) -> Result<Link> {
     console.repository().await?;
     let target = target(form)?;
-    Command::new(format!("Restoring everything to {}", target.display()), &["restore", "--all"])
+    let arguments = ["restore", "--all"].into_iter().chain(form.has("deleted").then_some("--with-deleted"));
+    Command::new(format!("Restoring everything to {}", target.display()), &Vec::from_iter(arguments))
         .result("Your files are restored.")
         // Another tab may have opened another repository since.
         .flag("--repo", form.text("repository"))

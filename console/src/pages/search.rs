@@ -52,7 +52,7 @@ pub(crate) async fn page(console: &Console, query: &Query) -> Result<Page> {
 }
 
 /// Text without `*`, `?` or a leading `~/` matches any name that contains it.
-fn pattern(text: &str) -> Result<Pattern> {
+pub(super) fn pattern(text: &str) -> Result<Pattern> {
     let glob = match text.trim() {
         glob if glob.contains(['*', '?']) || glob.starts_with("~/") => glob.into(),
         part => format!("*{}*", part.replace('\\', r"\\").replace('[', r"\[")),

@@ -74,7 +74,7 @@ fn list(kept: &[Snapshot], trash: &[Snapshot], retention: &Retention, query: &Qu
             }
             p.dim {
                 @if in_trash {
-                    "Forgotten snapshots stay here for " (span(retention.settings.trash_ms())) "."
+                    "Forgotten snapshots stay here for " (span(retention.settings.trash_ms())) ". If retention rules have removed one, they do so again at their next run, so restore from it right after you undelete it."
                 } @else if let Some(policy) = &retention.kept.policy {
                     "Retention policy: " (name(policy))
                 } @else {

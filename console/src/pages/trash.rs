@@ -1,5 +1,6 @@
 //! Moves a snapshot to the trash, and back.
 
+use super::kept::Kept;
 use crate::command::Command;
 use crate::console::Console;
 use crate::failure::{Failure, Result};
@@ -13,9 +14,17 @@ use maud::html;
 
 pub(crate) async fn confirm(console: &Console, query: &Query) -> Result<Page> {
     let snapshot = console.snapshot(&query.text("snapshot")).await?;
-    let trash_ms = console.repository().await?.settings().await?.0.trash_ms();
+    let repository = console.repository().await?;
+    let (settings, _) = repository.settings().await?;
+    let trash_ms = settings.trash_ms();
+    let reasons = Kept::load(repository, &settings, &console.global)
+        .await?
+        .reasons
+        .remove(&snapshot.id)
+        .unwrap_or_default();
     let fields = html! {
         p { "It is the backup of " (name(source_of(&snapshot.info))) " on " (name(&snapshot.info.host)) ", from " (zone::time(snapshot.info.time_ms)) "." }
+        @if !reasons.is_empty() { p.notice.warn { "It is kept for this reason: " (name(reasons.join("; "))) "." } }
         @if trash_ms == 0 { p.notice.warn { "The trash is turned off, so this cannot be undone." } }
         @else { p { "You can bring it back from the trash for " (span(trash_ms)) "." } }
         div.row { button.primary.danger { "Forget the snapshot" } a.button href="./snapshots" { "Keep it" } }

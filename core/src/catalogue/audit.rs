@@ -11,6 +11,7 @@ use crate::erasure::Scheme;
 use crate::id::{AuditHash, BadId, NodeId, RepoId, SnapshotId, hash_parts};
 use crate::limits::AUDIT_SNAPSHOTS_MAX;
 use crate::policy::Policy;
+use crate::retention::Answer;
 use crate::topology::{Change, Name, NodeState, Region};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -121,6 +122,8 @@ pub enum RepoAct {
     SetQuota { quota: Quota },
     /// The sealed settings were replaced. Holds their hashes before and after.
     SetConfig { before: AuditHash, after: AuditHash },
+    /// The question of a departure was answered.
+    Answer { snapshot: SnapshotId, answer: Answer },
 }
 
 impl RepoAct {
@@ -139,6 +142,7 @@ impl RepoAct {
             RepoAct::Describe { .. } => "describe",
             RepoAct::SetQuota { .. } => "set-quota",
             RepoAct::SetConfig { .. } => "set-config",
+            RepoAct::Answer { .. } => "answer",
         }
     }
 }

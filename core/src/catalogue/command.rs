@@ -14,10 +14,11 @@ use super::upkeep::{StripeRead, Subject, Upkeep};
 use crate::erasure::Scheme;
 use crate::id::{ChunkId, ClusterId, NodeId, Ordinal, PackId, PackNo, RepoId, SessionId, SnapshotId};
 use crate::level::{
-    LEVEL_ACCESS, LEVEL_DUPLICATES, LEVEL_FIRST, LEVEL_KEYS, LEVEL_LIVE_PARTS, LEVEL_MEMBERS, LEVEL_MIGRATE,
-    LEVEL_OPERATIONS, LEVEL_PROVIDERS, LEVEL_RECODE, LEVEL_REWRITE,
+    LEVEL_ACCESS, LEVEL_DEPARTURES, LEVEL_DUPLICATES, LEVEL_FIRST, LEVEL_KEYS, LEVEL_LIVE_PARTS,
+    LEVEL_MEMBERS, LEVEL_MIGRATE, LEVEL_OPERATIONS, LEVEL_PROVIDERS, LEVEL_RECODE, LEVEL_REWRITE,
 };
 use crate::policy::Policy;
+use crate::retention::Answer;
 use crate::topology::{Change, Name, NodeRecord, NodeState, Region};
 use crate::units::rfc3339;
 use serde::{Deserialize, Serialize};
@@ -201,6 +202,7 @@ impl Command {
             }
             Command::CommitLivePart { .. } => LEVEL_LIVE_PARTS,
             Command::ChangeRepository { change, .. } => match change {
+                RepoChange::Answer { .. } => LEVEL_DEPARTURES,
                 RepoChange::SetConfig { .. } => LEVEL_LIVE_PARTS,
                 RepoChange::SetPolicy { scheme, .. } if limits_providers(*scheme) => LEVEL_PROVIDERS,
                 RepoChange::SetPolicy { .. } => LEVEL_RECODE,
@@ -294,6 +296,8 @@ pub enum RepoChange {
     SetQuota { quota: Quota },
     /// Replaces the sealed settings for chunking and packing. Idempotent.
     SetConfig { sealed_config: Vec<u8> },
+    /// Answers the question of a departure, unless that has a final answer. Idempotent.
+    Answer { snapshot: SnapshotId, answer: Answer },
 }
 
 /// Ordinals of one committed pack's chunks, in table order. A chunk that was already known keeps

@@ -7,6 +7,7 @@ pub mod event;
 pub mod export;
 pub mod job;
 pub mod job_snapshots;
+mod label;
 pub mod live_parts;
 pub mod quota;
 pub mod record;

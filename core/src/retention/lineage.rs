@@ -1,7 +1,7 @@
 //! How snapshots relate to each other: which installation and job made one, and which older ones it
 //! needs. This is what nodes too know of a machine's snapshots, from the tags of a label.
 
-use super::{BackupResult, Candidate, Group, TagHash, UNCONFIRMED};
+use super::{Answer, BackupResult, Candidate, Group, Question, TagHash, UNCONFIRMED};
 use crate::id::sum_parts;
 use crate::limits::{COLLAPSE_BYTES_MIN, COLLAPSE_FACTOR, SUSPECT_BYTES_MIN, SUSPECT_SHRUNK};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +15,13 @@ const JOB: u64 = 4;
 const CONTINUES: u64 = 5;
 const NEEDS: u64 = 6;
 const CHAIN: u64 = 7;
+const COMPARED: u64 = 8;
+const FOLLOWS: u64 = 9;
+const KEEP_DELETED: u64 = 10;
+const DEPARTED_FROM: u64 = 11;
+const QUESTION: u64 = 12;
+/// The value is a time in seconds, above two bits for the answer.
+const ANSWER: u64 = 13;
 /// Marks a `SINCE` value that is a [`Stream`]. Earlier releases would take a new kind for a user's tag.
 const IS_STREAM: u64 = 1 << (VALUE_BITS - 1);
 const IS_UNNAMED: u64 = IS_STREAM >> 1;
@@ -57,10 +64,23 @@ pub struct Lineage {
     pub recovered_ms: u64,
     /// The [key](Self::job_key) of its job.
     pub job: Option<u64>,
-    /// Changes when a run cannot account for the job's last snapshot, which must then stay with all that it needs.
+    /// The last snapshot of a chain stays until a later backup has compared it. Each backup starts a chain, by
+    /// the time at which its scan began. Up to feature level 15, a job's snapshots shared one.
     pub chain: Option<u64>,
-    /// The own times of the snapshots that fill its gaps. Unlike ids, they survive a copy or a rewrite.
+    /// Whether a later backup has compared it, and has secured the files that left.
+    pub is_compared: bool,
+    /// The [keys](Self::key_of) of the snapshots that its backup has compared. Its commit marks them.
+    pub follows: Vec<u64>,
+    /// The snapshots that it holds, by their chains or their own times. Unlike ids, those survive a rewrite.
     pub needs: Vec<u64>,
+    /// How long the files that leave its series stay, unless that is the default.
+    pub keep_deleted_ms: Option<u64>,
+    /// For a departure, the [series](super::departures::series_key) that its files have left.
+    pub departed_from: Option<u64>,
+    /// The question of a departure.
+    pub question: Option<Question>,
+    /// The answer to that, with its catalogue time.
+    pub answer: Option<(Answer, u64)>,
     /// `None` unless it is known to be a stream.
     pub stream: Option<Stream>,
 }
@@ -71,6 +91,16 @@ impl Lineage {
         value % (1 << VALUE_BITS)
     }
 
+    /// The first bytes of an id or a group, which a tag holds.
+    pub fn key_of(id: &[u8]) -> u64 {
+        id.iter().take(VALUE_BITS as usize / 8).fold(0, |key, byte| key << 8 | u64::from(*byte))
+    }
+
+    /// Whether it has a question that no final answer has ended.
+    pub fn is_unsettled(&self) -> bool {
+        self.question.is_some() && !self.answer.is_some_and(|(answer, _)| answer.is_final())
+    }
+
     /// Stands for the name by which the cluster knows a job.
     pub fn job_key(name: &str) -> u64 {
         Self::truncate(u64::from_be_bytes(sum_parts(&[name.as_bytes()])))
@@ -79,17 +109,24 @@ impl Lineage {
     /// Encodes it, the most important tags first. Times are rounded up to seconds.
     pub fn tags(&self) -> impl Iterator<Item = TagHash> {
         let seconds = |ms: u64| (ms > 0).then(|| ms.div_ceil(1_000));
+        let answer = |(answer, ms): (Answer, u64)| ms.div_ceil(1_000) << 2 | answer as u64;
         let single = [
+            (DEPARTED_FROM, self.departed_from),
+            (QUESTION, self.question.map(|question| question as u64)),
+            (ANSWER, self.answer.map(answer)),
             (INSTALLATION, self.installation),
             (SINCE, seconds(self.since_ms)),
             (RECOVERED, seconds(self.recovered_ms)),
             (JOB, self.job),
             (CHAIN, self.chain),
             (SINCE, self.stream.map(Stream::encode)),
+            (COMPARED, self.is_compared.then_some(0)),
+            (KEEP_DELETED, self.keep_deleted_ms.map(|ms| ms.div_ceil(1_000).min((1 << VALUE_BITS) - 1))),
         ];
         let single = single.into_iter().filter_map(|(kind, value)| Some((kind, value?)));
         single
             .chain(self.needs.iter().map(|ms| (NEEDS, *ms)))
+            .chain(self.follows.iter().map(|key| (FOLLOWS, *key)))
             .chain(self.continues.iter().map(|id| (CONTINUES, *id)))
             .map(|(kind, value)| TagHash((kind << VALUE_BITS | Self::truncate(value)).to_be_bytes()))
     }
@@ -97,6 +134,9 @@ impl Lineage {
     /// Decodes it from the tags of a label.
     pub fn of(tags: &[TagHash]) -> Self {
         let values = |kind| tags.iter().map(split).filter(move |tag| tag.0 == kind).map(|tag| tag.1);
+        let answer = |value: u64| Some((*Answer::ALL.get(value as usize % 4)?, (value >> 2) * 1_000));
+        // A question of a later release must not expire as if it were none.
+        let question = |value: u64| Question::ALL.get(value as usize).copied().unwrap_or(Question::Unsaved);
         Lineage {
             installation: values(INSTALLATION).next(),
             continues: values(CONTINUES).collect(),
@@ -104,7 +144,13 @@ impl Lineage {
             recovered_ms: values(RECOVERED).next().unwrap_or(0) * 1_000,
             job: values(JOB).next(),
             chain: values(CHAIN).next(),
+            is_compared: values(COMPARED).next().is_some(),
+            follows: values(FOLLOWS).collect(),
             needs: values(NEEDS).collect(),
+            keep_deleted_ms: values(KEEP_DELETED).next().map(|seconds| seconds * 1_000),
+            departed_from: values(DEPARTED_FROM).next(),
+            question: values(QUESTION).next().map(question),
+            answer: values(ANSWER).find_map(answer),
             stream: values(SINCE).find_map(Stream::decode),
         }
     }
@@ -116,7 +162,7 @@ fn split(tag: &TagHash) -> (u64, u64) {
 }
 
 pub(super) fn is_lineage(tag: &TagHash) -> bool {
-    (INSTALLATION..=CHAIN).contains(&split(tag).0)
+    (INSTALLATION..=ANSWER).contains(&split(tag).0)
 }
 
 /// For each snapshot, given with its own time, the installation that owns it today. One that went on backing
@@ -257,21 +303,11 @@ pub fn has_failed(tags: &[[u8; 8]]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::SnapshotId;
-    use crate::units::DAY_MS;
 
     fn nightly(all: &[(u8, Lineage)]) -> Vec<Candidate> {
         let candidate = |(day, (group, lineage)): (u8, &(u8, Lineage))| Candidate {
-            id: SnapshotId([day; 32]),
             group: [*group; 16],
-            committed_ms: u64::from(day) * DAY_MS,
-            utc_offset_min: None,
-            label_ms: u64::from(day) * DAY_MS,
-            bytes: 9,
-            tags: lineage.tags().collect(),
-            partial: false,
-            verified: false,
-            locked_until_ms: None,
+            ..Candidate::nightly(day, lineage.tags())
         };
         (0..).zip(all).map(candidate).collect()
     }

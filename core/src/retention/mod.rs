@@ -26,6 +26,7 @@
 //!   trouble began. A new size that lasts 30 days counts as normal.
 
 mod calendar;
+pub mod departures;
 pub mod lineage;
 mod original_times;
 mod policy;
@@ -36,6 +37,7 @@ mod suspect;
 #[cfg(test)]
 mod tests;
 
+pub use departures::{Answer, Departure, Question};
 pub(crate) use original_times::evaluate_with_original_times;
 pub use policy::{BadPolicy, Count, Policy, Rule, Span, TagHash};
 pub use reason::{End, Reason};
@@ -76,6 +78,25 @@ pub struct Candidate {
     pub verified: bool,
     /// It may not be removed before this time.
     pub locked_until_ms: Option<u64>,
+}
+
+impl Candidate {
+    /// The snapshot of this day, which is also its id.
+    #[cfg(test)]
+    pub(crate) fn nightly(day: u8, tags: impl IntoIterator<Item = TagHash>) -> Self {
+        Candidate {
+            id: SnapshotId([day; 32]),
+            group: [0; 16],
+            committed_ms: u64::from(day) * crate::units::DAY_MS,
+            utc_offset_min: None,
+            label_ms: u64::from(day) * crate::units::DAY_MS,
+            bytes: 9,
+            tags: tags.into_iter().collect(),
+            partial: false,
+            verified: false,
+            locked_until_ms: None,
+        }
+    }
 }
 
 /// The decision for one snapshot.
@@ -186,7 +207,7 @@ fn keep_around_encryption(now_ms: u64, complete: &[&Candidate], reasons: &mut [V
     for (at, reasons) in reasons.iter_mut().enumerate() {
         let tagged = complete[at.saturating_sub(1)..=at].iter().find(|c| c.looks_encrypted());
         let until_ms = tagged.map_or(0, |tagged| tagged.committed_ms.saturating_add(SUSPECT_BASELINE_MS));
-        reasons.extend((until_ms > now_ms).then_some(Reason::Suspect { until_ms }));
+        reasons.extend((until_ms > now_ms).then_some(Reason::AroundEncryption { until_ms }));
     }
 }
 
@@ -201,7 +222,7 @@ fn keep_first_suspects(
         let until_ms = complete[at].committed_ms.saturating_add(SUSPECT_BASELINE_MS);
         let first = suspicions.get(at + 1).is_none_or(Option::is_none);
         if suspicions[at].is_some() && first && until_ms > now_ms {
-            reasons[at].push(Reason::Suspect { until_ms });
+            reasons[at].push(Reason::FirstSuspect { until_ms });
         }
     }
 }
@@ -215,7 +236,6 @@ fn keep_before_jumps(
 ) {
     for (at, since_ms) in suspect::before_jumps(complete, suspicions) {
         let until_ms = since_ms.saturating_add(SUSPECT_BASELINE_MS);
-        reasons[at].retain(|reason| !matches!(reason, Reason::Suspect { until_ms: ms } if *ms <= until_ms));
-        reasons[at].extend((until_ms > now_ms).then_some(Reason::Suspect { until_ms }));
+        reasons[at].extend((until_ms > now_ms).then_some(Reason::BeforeJump { until_ms }));
     }
 }

@@ -114,6 +114,10 @@ pub struct Span {
 impl Span {
     /// No time at all: the rule is not used.
     pub(crate) const ZERO: Span = Span { years: 0, months: 0, days: 0, hours: 0 };
+
+    fn of_hours(hours: u64) -> Span {
+        Span { days: (hours / 24).try_into().unwrap_or(u32::MAX), hours: (hours % 24) as u32, ..Span::ZERO }
+    }
 }
 
 impl fmt::Display for Span {
@@ -202,6 +206,8 @@ pub struct Policy {
     pub keep_within_yearly: Span,
     /// All that have every tag of one of these lists; an empty list means those that have no tag.
     pub keep_tags: Vec<Vec<TagHash>>,
+    /// How long the files that have left a job stay, in milliseconds. It keeps no snapshot.
+    pub keep_deleted_ms: Option<u64>,
 }
 
 /// An invalid or oversized retention policy.
@@ -271,7 +277,7 @@ impl Policy {
 
     /// Whether the policy has no rules. An empty policy removes nothing.
     pub fn is_empty(&self) -> bool {
-        *self == Policy::default()
+        *self == Policy { keep_deleted_ms: self.keep_deleted_ms, ..Policy::default() }
     }
 
     /// Checks that the policy's text is short enough to store.
@@ -302,6 +308,10 @@ impl Policy {
             let lists: Vec<String> = self.keep_tags.iter().map(|list| tag_list(list, tag)).collect();
             parts.push(format!("all snapshots with tags {}", lists.join(" or ")));
         }
+        if let Some(ms) = self.keep_deleted_ms {
+            parts.extend(parts.is_empty().then(|| "all snapshots".into()));
+            parts.push(format!("deleted files for {}", Span::of_hours(ms.div_ceil(Unit::Hours.millis()))));
+        }
         if parts.is_empty() { "keep everything".into() } else { format!("keep {}", parts.join(" and ")) }
     }
 }
@@ -327,6 +337,7 @@ impl fmt::Display for Policy {
             let tags: Vec<String> = list.iter().map(TagHash::to_string).collect();
             words.push(format!("tag={}", if tags.is_empty() { UNTAGGED.into() } else { tags.join("+") }));
         }
+        words.extend(self.keep_deleted_ms.map(|ms| format!("deleted-ms={ms}")));
         f.write_str(&words.join(" "))
     }
 }
@@ -352,6 +363,10 @@ impl FromStr for Policy {
                 return Err(bad());
             }
             seen.push(word);
+            if word == "deleted-ms" {
+                policy.keep_deleted_ms = Some(value.parse().map_err(|_| bad())?);
+                continue;
+            }
             if let Some(rule) = rule_of(word) {
                 *policy.count_mut(rule) = value.parse()?;
                 continue;

@@ -1,6 +1,8 @@
 //! Why a snapshot is kept and when it can expire, for `forget`, its JSON and `--explain`.
 
 use super::policy::{Policy, Rule, Span, TagHash, tag_list};
+use super::{Answer, BackupResult, Question};
+use crate::id::SnapshotId;
 use crate::units::rfc3339;
 
 /// One reason to keep a snapshot.
@@ -21,13 +23,28 @@ pub enum Reason {
     LastVerified,
     /// A retention lock holds it.
     Locked { until_ms: u64 },
-    /// It is the first of a run of suspects, and shows when the problem began. The last snapshot before
-    /// one that looks encrypted, or before a jump in size, has this reason too.
-    Suspect { until_ms: u64 },
+    /// It is the first of a run of suspects, and shows when the problem began.
+    FirstSuspect { until_ms: u64 },
+    /// It is the last before a jump in size.
+    BeforeJump { until_ms: u64 },
+    /// It looks encrypted, or is the last before one that does.
+    AroundEncryption { until_ms: u64 },
     /// It is the checkpoint from which an interrupted backup resumes.
     Checkpoint,
     /// The repository's automatic policy keeps it, regardless of the evaluated one.
     OwnPolicy { end: End },
+    /// No later backup has compared it, so files that have left may be in no other snapshot.
+    Uncompared,
+    /// This departure has a question, and holds it.
+    Question { departure: SnapshotId, question: Question, answer: Option<Answer> },
+    /// An earlier release has kept it for a path that newer snapshots lack. A label does not tell the path.
+    LastWith(Option<Vec<u8>>),
+    /// It is the last of its job, or the last with a better result than the newer ones.
+    LastOfJob(BackupResult),
+    /// It is from before a recovery.
+    Recovery { until_ms: u64 },
+    /// Its successors would not survive the loss of this failure domain.
+    Stronger(String),
 }
 
 /// When a snapshot can expire.
@@ -67,9 +84,19 @@ impl Reason {
             Reason::Counted { rule, .. } => format!("{} snapshot", rule.as_str()),
             Reason::LastVerified => "last verified of its group".into(),
             Reason::Locked { until_ms } => format!("locked until {}", rfc3339(*until_ms)),
-            Reason::Suspect { .. } => "first of a row of suspects".into(),
+            Reason::FirstSuspect { .. } => "first with an unusual size or time".into(),
+            Reason::BeforeJump { .. } => "last before a sudden change in size".into(),
+            Reason::AroundEncryption { .. } => "just before or after files began to look encrypted".into(),
             Reason::Checkpoint => "checkpoint of an unfinished backup".into(),
             Reason::OwnPolicy { .. } => "repository's own policy".into(),
+            Reason::Uncompared => "no later backup has checked it for deleted files".into(),
+            Reason::Question { question, .. } => format!("a backup has found that {}", question.describe()),
+            Reason::LastWith(Some(path)) => format!("last to hold {}", String::from_utf8_lossy(path)),
+            Reason::LastWith(None) => "last to hold what a newer one lacks".into(),
+            Reason::LastOfJob(BackupResult::Good) => "last good one of its job".into(),
+            Reason::LastOfJob(_) => "last of its job".into(),
+            Reason::Recovery { .. } => "from before a recovery or a clone".into(),
+            Reason::Stronger(domain) => format!("last to survive the loss of {domain}"),
         }
     }
 
@@ -96,9 +123,18 @@ impl Reason {
                 format!("{}there are {newer} newer {} ones", same(*rule, *open), rule.as_str())
             }
             Reason::LastVerified => "a newer one is verified".into(),
-            Reason::Locked { until_ms } | Reason::Suspect { until_ms } => rfc3339(*until_ms),
             Reason::Checkpoint => "there is a newer one".into(),
             Reason::OwnPolicy { .. } => "that policy lets it go".into(),
+            Reason::Uncompared => "one has, or it is forgotten by its id".into(),
+            Reason::Question { answer: Some(Answer::Dropped), .. } => {
+                "the files that you gave up expire".into()
+            }
+            Reason::Question { departure, .. } => {
+                format!("the files return, or you run `farshore schedule drop {}`", departure.short())
+            }
+            Reason::LastWith(_) => "a newer one does too, or it is forgotten by its id".into(),
+            Reason::LastOfJob(_) => "the job succeeds again, or it is forgotten by its id".into(),
+            _ => self.end().not_before_ms.map_or("a newer one does too".into(), rfc3339),
         }
     }
 
@@ -109,11 +145,24 @@ impl Reason {
             Reason::Counted { newer: None, open, .. } => (open, true, None),
             Reason::Counted { rule: Rule::Last, .. } => (true, true, None),
             Reason::Counted { not_before_ms, open, .. } => (true, true, (!open).then_some(not_before_ms)),
-            Reason::LastVerified | Reason::Checkpoint => (true, true, None),
-            Reason::Locked { until_ms } | Reason::Suspect { until_ms } => (true, false, Some(until_ms)),
+            Reason::Question { answer, .. } => (answer == Some(Answer::Dropped), false, None),
+            Reason::Locked { until_ms }
+            | Reason::FirstSuspect { until_ms }
+            | Reason::BeforeJump { until_ms }
+            | Reason::AroundEncryption { until_ms }
+            | Reason::Recovery { until_ms } => (true, false, Some(until_ms)),
             Reason::OwnPolicy { end } => return end,
+            _ => (true, true, None),
         };
         End { ends, by_newer, not_before_ms }
+    }
+
+    /// Whether a rule of the policy gives it, and not a safeguard.
+    pub(crate) fn is_rule(&self) -> bool {
+        matches!(
+            self,
+            Reason::PolicyEmpty | Reason::Tags { .. } | Reason::Within { .. } | Reason::Counted { .. }
+        )
     }
 
     /// Whether both come from the same line of the policy.

@@ -551,6 +551,7 @@ fn any_policy() -> impl Strategy<Value = Policy> {
     let spans = prop::array::uniform6(any_span());
     let tags = prop_oneof![2 => Just(vec![]), 1 => prop::collection::vec(any_tags(), 1..3)];
     (counts, spans, tags).prop_map(|(c, s, keep_tags)| Policy {
+        keep_deleted_ms: None,
         keep_last: c[0],
         keep_hourly: c[1],
         keep_daily: c[2],
@@ -673,7 +674,7 @@ proptest! {
                     Reason::Tags { list } => policy.keep_tags[*list].iter().all(|t| c.tags.contains(t)),
                     Reason::LastVerified => c.verified,
                     Reason::Locked { until_ms } => *until_ms > now,
-                    Reason::Suspect { until_ms } => {
+                    Reason::FirstSuspect { until_ms } | Reason::BeforeJump { until_ms } | Reason::AroundEncryption { until_ms } => {
                         let is_cause = |other: &Verdict| other.suspicion.is_some() && other.group == v.group
                             && other.committed_ms >= v.committed_ms;
                         verdicts.iter().any(is_cause) && *until_ms > now
@@ -681,7 +682,7 @@ proptest! {
                     Reason::Checkpoint => c.partial,
                     Reason::PolicyEmpty => policy.is_empty(),
                     Reason::Within { .. } | Reason::Counted { .. } => !c.partial,
-                    Reason::OwnPolicy { .. } => false,
+                    _ => false,
                 };
                 prop_assert!(holds, "{reason:?}");
             }

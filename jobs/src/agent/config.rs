@@ -444,6 +444,10 @@ impl Job {
             validate(forget_args(self, SnapshotId([0; 32])))
                 .map_err(|e| format!("keep of job {name}: {e}"))?;
         }
+        // There it could only shorten the time.
+        if self.forget(SnapshotId([0; 32])).is_some_and(|forget| forget.rules.keep_deleted.is_some()) {
+            return Err(format!("keep of job {name}: --keep-deleted belongs in its flags"));
+        }
         if let Some(drill) = &self.drill {
             validate(drill_args(self, name, &drill.flags))
                 .map_err(|e| format!("drill of job {name}: {e}"))?;

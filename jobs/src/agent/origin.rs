@@ -5,7 +5,6 @@ use super::state::Hold;
 use crate::install::identity::Identity;
 use farshore_client::backup::options::JobRun;
 use farshore_client::format::scope::Origin;
-use farshore_core::id::SnapshotId;
 use farshore_core::os;
 use farshore_core::topology::Name;
 use serde::{Deserialize, Serialize};
@@ -18,7 +17,6 @@ pub(super) const RUN_VARIABLE: &str = "FARSHORE_RUN";
 #[derive(Serialize, Deserialize)]
 pub(super) struct RunFacts {
     pub will_report: bool,
-    pub given_up: Option<SnapshotId>,
     pub last_snapshot_ms: Option<u64>,
     /// Not a `PathBuf`, which JSON holds only if it is UTF-8.
     pub state_dir: OsString,
@@ -31,7 +29,6 @@ pub fn inherited_run() -> JobRun {
         std::env::var(RUN_VARIABLE).ok().and_then(|text| serde_json::from_str::<RunFacts>(&text).ok())
     {
         run.will_report = facts.will_report;
-        run.given_up = facts.given_up;
         run.last_snapshot_ms = facts.last_snapshot_ms;
         run.state_dir = Some(facts.state_dir.into());
     }

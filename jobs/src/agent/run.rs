@@ -8,7 +8,7 @@ use super::runner::{Active, Runner};
 use super::shared::{is_resident, is_shared};
 use super::sources::{self, BackupSummary};
 use super::speed::Speed;
-use super::state::Kind;
+use super::state::{Kind, Largest};
 use super::steps::{ELSEWHERE, Event, Outcome, RunState, Shape, Step};
 use super::turns::Turn;
 use super::upkeep::{self, MAINTENANCE_MAX};
@@ -16,6 +16,7 @@ use crate::exit::{self, Exit};
 use crate::input::holds;
 use crate::input::profile::connect;
 use crate::install::identity::Identity;
+use crate::output::departure::describe_departed;
 use farshore_core::catalogue::JobReport;
 use farshore_core::id::SnapshotId;
 use farshore_core::retention::BackupResult;
@@ -32,7 +33,6 @@ use std::time::Duration;
 const STATUS_WAIT: Duration = Duration::from_secs(10);
 
 const WAIT_NOTED_EVERY: Duration = Duration::from_secs(45);
-const COLLAPSED: &str = "its source has shrunk to less than half";
 const UNAUDITED: &str = "its put-only key lacks the list of the last run, so files may have left it unnoticed; the \
     earlier snapshot stays, and `farshore restore --all --dry-run` with a full key compares them";
 /// How long maintenance may delay a `finally` hook that is not known to detach a store. It may have to restart
@@ -99,7 +99,7 @@ pub(super) async fn back_up<'a>(
     store.update_results(&job.name, |results| {
         state.conclude(results, run.log.number(), runner.was_stopped(&run), now_ms)
     });
-    let gaps = store.results(&job.name).gaps.describe();
+    let gaps = store.results(&job.name).describe_gaps();
     run.log.finish(state.outcome.error().as_ref().map_or(Ok(gaps.as_deref()), Err));
     state.outcome
 }
@@ -252,17 +252,17 @@ impl Backup<'_> {
             (run.bytes, run.bytes_total) = (summary.total_bytes_processed, summary.total_bytes_processed);
             run.bytes_stored = run.bytes;
             run.bytes_added = summary.data_added_packed;
+            run.files_left = summary.files_left;
         });
-        if summary.collapsed {
-            self.run.log.add_cause(COLLAPSED);
+        if summary.files_left > 0 {
+            self.run.log.note(&describe_departed(summary.files_left));
         }
+        let at_ms = self.runner.agent.clock.now_ms();
         self.runner.agent.store.update_results(&self.runner.job.name, |results| {
             results.snapshot_ms = summary.snapshot_time_ms.or(results.snapshot_ms);
-            if summary.collapsed {
-                results.collapsed = Some((self.runner.agent.clock.now_ms(), id.short()));
-            }
-            if summary.looks_encrypted {
-                results.encrypted = Some((self.runner.agent.clock.now_ms(), id.short()));
+            results.questions = summary.questions.clone();
+            if let Some(largest) = summary.largest_left.clone() {
+                Largest { bytes: summary.bytes_left, at_ms, ..largest }.add_to(&mut results.departures);
             }
         });
     }
@@ -359,22 +359,12 @@ impl Backup<'_> {
         if matches!(outcome, Outcome::Elsewhere) || !is_current && !outcome.is_saved() {
             return Ok(());
         }
-        let gaps = runner.agent.store.results(&runner.job.name).gaps.describe();
-        // That is how the operator of a cluster hears of it.
-        let gaps =
-            gaps.or(self.snapshot.as_ref().filter(|own| own.summary.collapsed).map(|_| COLLAPSED.into()));
+        let gaps = runner.agent.store.results(&runner.job.name).describe_gaps();
         // A hook may end with any code.
         let failure = outcome
             .error()
             .map(|exit| if is_failure(exit.code.into()) { exit } else { Exit::failure(exit.message) });
         let problem = failure.or(gaps.map(|gaps| Exit::code(INCOMPLETE, gaps)));
-        local_cluster::note_cause(
-            runner.global.profile(),
-            runner.global.repo.as_deref(),
-            &lease.name,
-            &runner.job.name,
-            problem.as_ref(),
-        );
         // The report of another run leaves this one's lease alone.
         let run = if keeps_lease { [0; 16] } else { lease.run };
         let saved = if outcome.is_saved() { self.snapshot.as_ref() } else { None };

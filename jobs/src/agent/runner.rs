@@ -127,7 +127,6 @@ impl<'a> Runner<'a> {
             command.env(origin::VARIABLE, serde_json::to_string(&origin).map_err(Exit::failure)?);
             let own = origin::RunFacts {
                 will_report: run.will_report.get(),
-                given_up: self.config.state_of(self.job).given_up(),
                 last_snapshot_ms: self.agent.store.results(&self.job.name).snapshot_ms,
                 state_dir: std::path::absolute(&self.config.state).map_err(Exit::failure)?.into(),
             };

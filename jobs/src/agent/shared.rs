@@ -111,14 +111,14 @@ impl Agent {
         self.publish_at.set(Instant::now() + PUBLISH_RETRY);
     }
 
-    /// Masks the causes that an earlier release has left for the notifications and for the cluster's status.
+    /// Masks the causes that an earlier release has left for the notifications.
     pub(crate) fn mask_earlier_causes(&self) {
         let config = self.config();
         let all = Vec::from_iter(config.jobs.iter().map(Secrets::of));
         let mask = |text: &str| all.iter().fold(text.to_owned(), |text, secrets| secrets.mask_cause(&text));
         self.notifier.mask(mask);
         if let Some(job) = config.jobs.first() {
-            local_cluster::mask_causes(config.global(&self.global, job).profile(), mask);
+            local_cluster::remove_earlier_causes(config.global(&self.global, job).profile());
         }
     }
 
@@ -144,7 +144,8 @@ impl Agent {
             let global = config.global(&self.global, job);
             let results = self.store.results(&job.name);
             let subject = subject(job, &global);
-            for finding in results.findings(job, &subject, now) {
+            let asked = config.state_of(job).question_findings(&results, &subject);
+            for finding in asked.into_iter().chain(results.findings(job, &subject, now)) {
                 let is_undecided = match finding.code {
                     Code::RpoMissed => is_shared(job, &global) || !is_late(job),
                     Code::JobFailed => results.failure.as_ref().is_some_and(|failure| failure.was_stopped),

@@ -3,7 +3,7 @@
 //! is without its file system.
 
 use super::config::Job;
-use super::state::{Gap, Store};
+use super::state::{Asked, Gap, Largest, Store};
 use crate::input::path_lists::named_dirs;
 use farshore_client::backup::Options;
 use farshore_client::builders::{describe_gap, paths_without_data};
@@ -28,7 +28,10 @@ const MAY_BE_EMPTY: &str = "if that is expected, give the job --may-be-empty, or
 pub(crate) struct BackupSummary {
     pub snapshot_id: Option<String>,
     pub(super) snapshot_time_ms: Option<u64>,
-    pub collapsed: bool,
+    pub(super) files_left: u64,
+    pub(super) bytes_left: u64,
+    pub(super) largest_left: Option<Largest>,
+    pub(super) questions: Vec<Asked>,
     pub(super) durability: Durability,
     pub(super) incomplete_paths: Vec<Gap>,
     pub unconfirmed: bool,
@@ -40,7 +43,6 @@ pub(crate) struct BackupSummary {
     pub total_bytes_processed: u64,
     pub data_added_packed: u64,
     pub files_unreadable: u64,
-    pub looks_encrypted: bool,
     pub freeze_error: Option<String>,
 }
 

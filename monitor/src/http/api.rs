@@ -12,6 +12,7 @@ use farshore_client::client::fleet::Fleet;
 use farshore_client::transport::grpc::detailed_status_of;
 use farshore_client::transport::jobs::jobs_of;
 use farshore_client::transport::observer::facts_of;
+use farshore_core::catalogue::SnapshotLabel;
 use farshore_core::id::{NodeId, hex};
 use farshore_core::limits::{CATALOGUE_CALL_MS, MESSAGE_BYTES_MAX};
 use farshore_core::units::rfc3339;
@@ -271,8 +272,11 @@ impl Handler {
         loop {
             let request = wire::ListSnapshotsRequest { repo: repo.clone(), after, ..Default::default() };
             let page = self.catalogue().list_snapshots(request).await?.into_inner();
-            let complete =
-                page.snapshots.iter().filter(|s| !s.label.as_ref().is_some_and(|label| label.partial));
+            let is_backup = |s: &&wire::Snapshot| {
+                SnapshotLabel::try_from(s.label.clone().unwrap_or_default())
+                    .is_ok_and(|label| label.is_backup())
+            };
+            let complete = page.snapshots.iter().filter(is_backup);
             all.extend(complete.map(|snapshot| Snapshot::new(snapshot, &settings)));
             match page.snapshots.last() {
                 Some(last) if page.more => after = last.id.clone(),

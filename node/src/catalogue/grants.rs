@@ -11,6 +11,7 @@ use farshore_core::catalogue::{
 use farshore_core::id::{RepoId, SessionId, SnapshotId};
 use farshore_core::level::LEVEL_ADMIN_LOCKS;
 use farshore_core::limits::SNAPSHOTS_PER_COMMAND_MAX;
+use farshore_core::retention::Answer;
 use farshore_core::topology::Name;
 use std::iter::successors;
 
@@ -152,7 +153,9 @@ fn right_to_change(
         RepoChange::Forget { .. }
         | RepoChange::Undelete { .. }
         | RepoChange::Purge { .. }
-        | RepoChange::LockSnapshot { .. } => Right::Forget,
+        | RepoChange::LockSnapshot { .. }
+        | RepoChange::Answer { answer: Answer::Dropped, .. } => Right::Forget,
+        RepoChange::Answer { .. } => Right::Add,
         RepoChange::MarkVerified { .. } => Right::Read,
         // `Describe` is destructive: nodes cannot validate the new description, and the trash does
         // not keep the old one.

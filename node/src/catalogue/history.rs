@@ -196,7 +196,7 @@ impl View {
         let mut span = Span::all();
         while let Some((key, snapshot)) = self.scan::<Snapshots>(&span, 1)?.pop() {
             span = span.beyond(&key);
-            if !snapshot.label.partial
+            if snapshot.label.is_backup()
                 && let Some(found) = candidates.get_mut(&snapshot.label.time_ms)
             {
                 found.push((snapshot.label.bytes, self.locks(&snapshot)?));
@@ -217,7 +217,7 @@ impl View {
         let mut span = Span::all();
         while let Some((key, snapshot)) = self.scan::<Snapshots>(&span, 1)?.pop() {
             span = span.beyond(&key);
-            if !snapshot.label.partial && !other.has::<Snapshots>(&key)? && !other.has::<Trash>(&key)? {
+            if snapshot.label.is_backup() && !other.has::<Snapshots>(&key)? && !other.has::<Trash>(&key)? {
                 let repo =
                     self.repo(snapshot.repo)?.ok_or(CatalogueError::Torn("a snapshot has no repository"))?;
                 absent.push(ExtraSnapshot {

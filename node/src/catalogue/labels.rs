@@ -17,20 +17,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 /// A snapshot without its given date, its locks and its verification.
-pub(crate) fn unmarked_candidate(snapshot: &SnapshotRecord) -> Candidate {
-    let label = &snapshot.label;
-    Candidate {
-        id: snapshot.id,
-        group: snapshot.group,
-        committed_ms: snapshot.committed_ms,
-        utc_offset_min: label.utc_offset_min,
-        label_ms: label.time_ms,
-        bytes: label.bytes,
-        tags: label.tags.iter().copied().map(TagHash).collect(),
-        partial: label.partial,
-        verified: false,
-        locked_until_ms: None,
-    }
+fn unmarked_candidate(snapshot: &SnapshotRecord) -> Candidate {
+    Candidate::of_record(snapshot, &Default::default(), &Default::default())
 }
 
 impl View {
@@ -46,7 +34,7 @@ impl View {
         Ok(self.scan_all::<Jobs>(Span::within(&repo))?.into_iter().map(|(_, job)| job).collect())
     }
 
-    /// The wanted snapshots of a repository or of its trash, with their dates and without checkpoints.
+    /// The wanted snapshots of a repository or of its trash, with their dates and without checkpoints and departures.
     pub(super) fn labels(
         &self,
         repo: RepoId,
@@ -60,7 +48,7 @@ impl View {
                 true => self.trash(repo, after, PAGE_ROWS_MAX)?,
                 false => self.snapshots(repo, after, PAGE_ROWS_MAX, false)?,
             };
-            for row in page.rows.iter().filter(|row| !row.label.partial && is_wanted(row)) {
+            for row in page.rows.iter().filter(|row| row.label.is_backup() && is_wanted(row)) {
                 all.push(Candidate { committed_ms: self.date_of(row)?, ..unmarked_candidate(row) });
             }
             next = page.next.map(Some);

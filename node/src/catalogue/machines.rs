@@ -4,14 +4,15 @@ use super::error::CatalogueError;
 use super::grants::role_of_machine;
 use super::read::Read;
 use super::tables::{
-    Admissions, Clients, Findings, JobDetails, JobFindings, JobKey, LastEncrypted, Members, NameKey, Span,
+    Admissions, Clients, Findings, JobDetails, JobFindings, JobKey, LastEncrypted, Members, NameKey,
+    Snapshots, Span,
 };
 use super::view::View;
 use farshore_core::catalogue::command::FLEET_PREFIX;
 use farshore_core::catalogue::{Grants, RepoRecord, Role};
 use farshore_core::id::{RepoId, SnapshotId};
 use farshore_core::limits::SUSPICION_HOLD_MS;
-use farshore_core::retention::ENCRYPTED_TAG_HASH;
+use farshore_core::retention::{ENCRYPTED_TAG_HASH, Question};
 use std::collections::BTreeMap;
 
 impl View {
@@ -48,17 +49,24 @@ impl View {
         self.get::<JobDetails>(&JobKey { repo, name })
     }
 
-    /// A recent snapshot that is still tagged as looking encrypted.
+    /// The last snapshot that has looked encrypted, while such a question is open. One that has raised no
+    /// question counts for a few days.
     pub(crate) fn recently_encrypted(
         &self,
         repo: RepoId,
         now_ms: u64,
     ) -> Result<Option<SnapshotId>, CatalogueError> {
         let Some(id) = self.get::<LastEncrypted>(&repo)? else { return Ok(None) };
-        let is_current = self.snapshot_row(repo, id)?.is_some_and(|row| {
+        let Some(row) = self.snapshot_row(repo, id)? else { return Ok(None) };
+        let all = self.scan_all::<Snapshots>(Span::within(&repo))?;
+        let mut asked = Vec::from_iter(all.iter().map(|(_, row)| row.label.lineage()));
+        asked.retain(|own| own.question == Some(Question::Encrypted));
+        let is_current = if asked.is_empty() {
             row.label.tags.contains(&ENCRYPTED_TAG_HASH.0)
                 && now_ms.abs_diff(row.committed_ms) < SUSPICION_HOLD_MS
-        });
+        } else {
+            asked.iter().any(|own| own.answer.is_none())
+        };
         Ok(is_current.then_some(id))
     }
 }

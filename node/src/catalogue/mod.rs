@@ -64,7 +64,6 @@ pub use error::CatalogueError;
 pub(crate) use garbage::GarbageFilter;
 pub use garbage::{PackUse, RepoUse};
 pub use image::{ImagePage, ImageReader, ImageRow, ImageWriter};
-pub(crate) use labels::unmarked_candidate;
 pub use live::LiveSet;
 pub(crate) use ordinals::Ordinals;
 pub use part::{Part, PartBuilder, PartHeader};

@@ -382,7 +382,7 @@ fn finished_snapshots(view: &View) -> Result<u64, CatalogueError> {
             let page = view.snapshots(repo.id, after, PAGE_ROWS_MAX, false)?.rows;
             let Some(last) = page.last() else { break };
             after = Some(last.id);
-            count += page.iter().filter(|snapshot| !snapshot.label.partial).count() as u64;
+            count += page.iter().filter(|snapshot| snapshot.label.is_backup()).count() as u64;
         }
         last_repo = Some(repo.id);
     }

@@ -21,11 +21,8 @@ pub mod export;
 
 pub mod garbage;
 
-pub mod retention;
-
 pub use garbage::{GarbagePlan, Totals, plan_garbage};
 pub(crate) use repair::{PlanView, plan_repair};
-pub(crate) use retention::candidate;
 pub(crate) use scan::{RepairScan, condemned_of, leaves, packs_of, policies_of, view_of_pack};
 
 use farshore_core::catalogue::Migration;

@@ -241,7 +241,7 @@ impl WhatIfScan {
         snapshot: &SnapshotRecord,
         live: Option<&LiveSet>,
     ) {
-        if snapshot.label.partial {
+        if !snapshot.label.is_backup() {
             return;
         }
         self.snapshots.all += 1;

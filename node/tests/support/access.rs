@@ -9,6 +9,7 @@ use farshore_core::catalogue::{Lock, LockMode, Quota, RepoChange, RepoRecord, Ro
 use farshore_core::id::{PackId, RepoId, SessionId, ShardHash, SnapshotId};
 use farshore_core::level::FEATURE_LEVEL;
 use farshore_core::policy::Policy;
+use farshore_core::retention::Answer;
 use farshore_core::shard::PackInfo;
 use farshore_node::rpc::auth::{RULES, Who};
 use farshore_proto::ROUTES;
@@ -59,6 +60,9 @@ fn changes() -> Vec<(&'static str, RepoChange)> {
         ("lock a snapshot", RepoChange::LockSnapshot { snapshot, lock, bypass: false }),
         ("lock a snapshot for good", RepoChange::LockSnapshot { snapshot, lock: for_good, bypass: false }),
         ("shorten a lock", RepoChange::LockSnapshot { snapshot, lock, bypass: true }),
+        ("accept a question", RepoChange::Answer { snapshot, answer: Answer::Accepted }),
+        ("settle a question by returned files", RepoChange::Answer { snapshot, answer: Answer::Returned }),
+        ("give up the files of a question", RepoChange::Answer { snapshot, answer: Answer::Dropped }),
         ("describe", RepoChange::Describe { snapshot, expected: [0; 32], sealed: vec![1], tags: vec![] }),
         ("forget", RepoChange::Forget { snapshots: snapshots.clone(), bypass: false }),
         ("forget despite locks", RepoChange::Forget { snapshots: snapshots.clone(), bypass: true }),

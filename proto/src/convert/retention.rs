@@ -13,6 +13,7 @@ use farshore_core::limits::{
     REPO_CONFIG_BYTES_MAX, RETENTION_BYTES_MAX, SNAPSHOT_SEALED_BYTES_MAX, SNAPSHOT_TAGS_MAX,
     SNAPSHOTS_PER_COMMAND_MAX,
 };
+use farshore_core::retention::Answer;
 use wire::change_repository_request::Change;
 
 impl From<SnapshotLabel> for wire::SnapshotLabel {
@@ -179,6 +180,10 @@ impl From<RepoChange> for Change {
             }),
             RepoChange::SetQuota { quota } => Change::SetQuota(quota.into()),
             RepoChange::SetConfig { sealed_config } => Change::SetConfig(sealed_config.into()),
+            RepoChange::Answer { snapshot, answer } => Change::Answer(wire::AnswerQuestion {
+                id: bytes::Bytes::copy_from_slice(snapshot.as_bytes()),
+                answer: answer as i32,
+            }),
         }
     }
 }
@@ -230,6 +235,10 @@ impl TryFrom<Change> for RepoChange {
                 at_most(sealed.len(), REPO_CONFIG_BYTES_MAX, "bytes of a configuration")?;
                 RepoChange::SetConfig { sealed_config: sealed.into() }
             }
+            Change::Answer(wire::AnswerQuestion { id, answer }) => RepoChange::Answer {
+                snapshot: SnapshotId::from_slice(&id)?,
+                answer: *required(Answer::ALL.get(answer as usize), "a known answer")?,
+            },
         })
     }
 }

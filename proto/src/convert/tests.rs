@@ -165,6 +165,8 @@ fn change() -> impl Strategy<Value = RepoChange> {
         (policy(), scheme()).prop_map(|(policy, scheme)| RepoChange::SetPolicy { policy, scheme }),
         retention.prop_map(|policy| RepoChange::SetRetention { policy }),
         id().prop_map(|snapshot| RepoChange::MarkVerified { snapshot }),
+        (id(), proptest::sample::select(&farshore_core::retention::Answer::ALL[..]))
+            .prop_map(|(snapshot, answer)| RepoChange::Answer { snapshot, answer }),
         (any::<[u8; 32]>(), vec(vec(any::<u8>(), 0..9), 0..4))
             .prop_map(|(expected, slots)| RepoChange::SetKeySlots { expected, slots }),
         any::<(Option<u64>, Option<u64>, Option<u32>)>().prop_map(|(bytes, daily_bytes, sessions)| {

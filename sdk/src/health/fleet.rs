@@ -126,8 +126,6 @@ fn of_job(known: &KnownJob, reported: Option<&Reported>, local: &Machine) -> Vec
     }));
     for code in reported.iter().flat_map(|reported| &reported.codes).filter_map(|code| Code::named(code)) {
         match all.iter_mut().find(|found| found.code == code) {
-            Some(_)
-                if known.job.failed.is_some_and(|failed| local.cause(repo, name, failed.code).is_some()) => {}
             Some(found) => found.next = advice(code, repo),
             None => {
                 let what = format!("reports that {}", code.headline());
@@ -146,9 +144,7 @@ fn of_job(known: &KnownJob, reported: Option<&Reported>, local: &Machine) -> Vec
         && let Some(failed) = all.iter_mut().find(|found| found.code == Code::JobFailed)
     {
         failed.cause = cause.word().into();
-        if code.is_none_or(|code| local.cause(repo, name, code).is_none()) {
-            failed.text += &format!(": {}", cause.text());
-        }
+        failed.text += &format!(": {}", cause.text());
     }
     all
 }

@@ -53,14 +53,7 @@ pub(crate) fn last_run(job: &LateJob, machine: &Machine) -> Option<Finding> {
         true => (Code::JobFailed, format!("failed with exit code {code}")),
         false => (Code::JobIncomplete, "made an incomplete backup".into()),
     };
-    Some(match machine.cause(&job.repo, &job.job, code as u8) {
-        Some(cause) => {
-            let name = cause.local_name.as_ref().unwrap_or(&job.job);
-            let next = format!("fix that, and run it again: farshore schedule run {name}");
-            subject.finding(health, &format!("{what}: {}", cause.text), next)
-        }
-        None => subject.finding(health, &what, format!("fix the cause and run it again; {ADVICE}")),
-    })
+    Some(subject.finding(health, &what, format!("fix the cause and run it again; {ADVICE}")))
 }
 
 /// A job as a status lists it.

@@ -1,7 +1,6 @@
 //! What the machine of a cluster knows beyond the cluster's status.
 #![expect(missing_docs, reason = "the names say it")]
 
-use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 #[derive(Default)]
@@ -21,7 +20,6 @@ pub struct Machine {
     pub(crate) lacks_store: bool,
     /// Whether another machine has recovered its stores.
     pub(crate) is_taken_over: bool,
-    pub(crate) causes: Vec<JobCause>,
     /// The names of its jobs, by the aliases that the cluster has.
     pub(crate) aliases: std::collections::BTreeMap<String, String>,
     pub(crate) expiring_keys: Vec<super::finding::Finding>,
@@ -56,19 +54,6 @@ impl StoreInfo {
     }
 }
 
-/// Why the last run of a job has failed.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct JobCause {
-    pub repo: String,
-    /// Its name in the cluster.
-    pub job: String,
-    /// Its name on this machine.
-    pub local_name: Option<String>,
-    /// The exit code.
-    pub code: u8,
-    pub text: String,
-}
-
 impl Machine {
     pub(super) fn advice_for_busy_port(&self) -> String {
         format!("stop that program, which `ss -ltnp` names, or change the port in {}/up.toml", self.dir)
@@ -77,11 +62,6 @@ impl Machine {
     /// The name to show for one that the cluster has for a job.
     pub fn job_name<'a>(&'a self, in_cluster: &'a str) -> &'a str {
         self.aliases.get(in_cluster).map_or(in_cluster, String::as_str)
-    }
-
-    /// The cause of a failure that the cluster has recorded.
-    pub(crate) fn cause(&self, repo: &str, job: &str, code: u8) -> Option<&JobCause> {
-        self.causes.iter().find(|cause| (&*cause.repo, &*cause.job, cause.code) == (repo, job, code))
     }
 
     /// The command that changes the stores by these arguments.

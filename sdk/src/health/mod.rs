@@ -11,6 +11,7 @@ mod finding;
 pub mod jobs;
 pub mod machine;
 pub mod protection;
+pub mod questions;
 pub mod repair;
 pub mod report;
 pub mod status;

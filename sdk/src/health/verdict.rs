@@ -9,6 +9,8 @@ use crate::text::count;
 use farshore_core::topology::NodeState;
 
 const BEHIND: &str = "a job has no good, recent backup";
+/// The codes that the verdict names, the worse first.
+const DAMAGE: [Code; 2] = [Code::SourceEncrypted, Code::SourceCollapsed];
 
 /// The state of the data. Only [`Verdict::Safe`] needs no second look.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -105,11 +107,9 @@ impl Report {
         } else if let Some(fatal) = status.promised_fatal.as_ref().filter(|fatal| !fatal.is_empty()) {
             let fatal = fatal.join(" or ");
             (Verdict::AtRisk, format!("Your data is readable, but would not survive the loss of {fatal}."))
-        } else if all().any(|finding| finding.code == Code::SourceEncrypted) {
-            (
-                Verdict::JobBehind,
-                format!("Your stored data is sound, but {}.", Code::SourceEncrypted.headline()),
-            )
+        } else if let Some(code) = DAMAGE.into_iter().find(|code| all().any(|finding| finding.code == *code))
+        {
+            (Verdict::JobBehind, format!("Your stored data is sound, but {}.", code.headline()))
         } else if is_behind {
             (Verdict::JobBehind, format!("Your stored data is sound, but {BEHIND}."))
         } else if all().any(|finding| finding.code == Code::StoresShared) {

@@ -5,7 +5,7 @@ pub mod keys;
 
 use crate::error::Error;
 use crate::files::{self, shell_word};
-use crate::health::machine::{JobCause, Machine, StoreInfo};
+use crate::health::machine::{Machine, StoreInfo};
 use crate::health::report::{Report, load_report};
 use crate::home::{self, Defaults};
 use crate::provision::directory::UP_FILE;
@@ -27,9 +27,6 @@ use serde::Deserialize;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-
-/// Holds a [`JobCause`] for each failed job. The catalogue gets none, because it is not encrypted.
-pub(crate) const CAUSES_DIR: &str = "failed-jobs";
 
 /// How long the timer waits for a store that was absent.
 const LOOKUP_MAX: Duration = Duration::from_secs(10);
@@ -136,7 +133,7 @@ pub fn is_off(profile: Option<&Path>) -> bool {
 pub async fn report(client: &Client, profile: Option<&Path>) -> Result<Report, Error> {
     let report = load_report(client).await?;
     let machine = up(profile).and_then(|dir| describe(&dir)).unwrap_or_default();
-    let report = report.on_machine(Machine { causes: causes(profile), aliases: aliases(profile), ..machine });
+    let report = report.on_machine(Machine { aliases: aliases(profile), ..machine });
     Ok(if is_locked_out(&report, profile).await { report.after_takeover() } else { report })
 }
 
@@ -247,7 +244,6 @@ fn describe(dir: &Path) -> Option<Machine> {
         dir: dir.display().to_string(),
         dir_flag: dir_flag(dir),
         is_taken_over: false,
-        causes: Vec::new(),
         aliases: Default::default(),
     })
 }
@@ -256,29 +252,15 @@ fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> Option<T> {
     serde_json::from_str(&read_text(path).ok()?).ok()
 }
 
-fn causes_dir(profile: Option<&Path>) -> Option<PathBuf> {
+fn aliases_dir(profile: Option<&Path>) -> Option<PathBuf> {
     let is_default =
         || Defaults::load().ok().flatten().is_some_and(|defaults| Some(&*defaults.profile) == profile);
-    Some(dir(profile).or_else(|| home::state_dir().ok().filter(|_| is_default()))?.join(CAUSES_DIR))
+    Some(dir(profile).or_else(|| home::state_dir().ok().filter(|_| is_default()))?.join("job-aliases"))
 }
 
-fn causes(profile: Option<&Path>) -> Vec<JobCause> {
-    let files = causes_dir(profile).and_then(|dir| dir.read_dir().ok());
-    files.into_iter().flatten().flatten().filter_map(|file| read_json(&file.path())).collect()
-}
-
-/// Rewrites the text of each recorded cause.
-pub fn mask_causes(profile: Option<&Path>, mask: impl Fn(&str) -> String) {
-    let files = causes_dir(profile).and_then(|dir| dir.read_dir().ok());
-    for path in files.into_iter().flatten().flatten().map(|file| file.path()) {
-        let Some(cause) = read_json::<JobCause>(&path) else { continue };
-        let masked = JobCause { text: mask(&cause.text), ..cause };
-        let _ = files::update(&path, &serde_json::json!(masked).to_string(), true);
-    }
-}
-
-fn aliases_dir(profile: Option<&Path>) -> Option<PathBuf> {
-    Some(causes_dir(profile)?.with_file_name("job-aliases"))
+/// Removes the causes of failures that earlier releases have kept here, since they may hold secrets.
+pub fn remove_earlier_causes(profile: Option<&Path>) {
+    aliases_dir(profile).inspect(|dir| drop(std::fs::remove_dir_all(dir.with_file_name("failed-jobs"))));
 }
 
 fn aliases(profile: Option<&Path>) -> std::collections::BTreeMap<String, String> {
@@ -293,30 +275,5 @@ pub fn note_alias(profile: Option<&Path>, alias: &Name, name: &Name) {
     let path = dir.join(format!("{alias}.json"));
     if let Err(error) = files::make_dir(&dir).and_then(|()| files::update(&path, &text, true)) {
         tracing::debug!(error = %error.message, "the status will show the job's alias");
-    }
-}
-
-/// Records why a job has failed, or with `None` that it has not. The job's history has the cause in any case.
-pub fn note_cause(
-    profile: Option<&Path>,
-    repo: Option<&str>,
-    job: &Name,
-    local_name: &Name,
-    failure: Option<&Error>,
-) {
-    let repo = repo.and_then(|name| name.parse::<Name>().ok());
-    let Some((dir, repo)) = causes_dir(profile).zip(repo) else { return };
-    let path = dir.join(format!("{repo}+{job}.json"));
-    let Some(Error { code, message, .. }) = failure else { return drop(std::fs::remove_file(path)) };
-    let cause = JobCause {
-        repo: repo.into(),
-        job: job.to_string(),
-        local_name: Some(local_name.to_string()),
-        code: *code,
-        text: message.clone(),
-    };
-    let text = serde_json::json!(cause).to_string();
-    if let Err(error) = files::make_dir(&dir).and_then(|()| files::write(&path, &text, true)) {
-        tracing::debug!(error = %error.message, "the status will lack the cause of this failure");
     }
 }

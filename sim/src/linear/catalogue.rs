@@ -9,6 +9,7 @@ use super::packs::{Live, Needed, PackTable, Packs};
 use super::search::Spec;
 use farshore_core::catalogue::{RepoChange, RepoRecord, SnapshotRecord};
 use farshore_core::id::{Ordinal, RepoId, SessionId, SnapshotId};
+use farshore_core::retention::lineage::Lineage;
 use farshore_core::topology::Name;
 use roaring::RoaringTreemap;
 use std::collections::BTreeMap;
@@ -571,6 +572,7 @@ impl Repo {
             | RepoChange::SetRetention { .. }
             | RepoChange::SetQuota { .. }
             | RepoChange::SetConfig { .. }
+            | RepoChange::Answer { .. }
             | RepoChange::SetPolicy { .. }
             | RepoChange::SetKeySlots { .. }
             | RepoChange::Describe { .. }
@@ -586,7 +588,7 @@ impl Repo {
             if known.place == from {
                 known.place = to;
                 concerned += 1;
-                unsure += u32::from(known.record.label.partial);
+                unsure += u32::from(!known.record.label.is_backup());
             }
         }
         let least = if again { 0 } else { concerned - unsure };
@@ -602,6 +604,7 @@ impl Repo {
             RepoChange::Undelete { snapshots } => !snapshots.iter().all(is_listed),
             RepoChange::LockSnapshot { snapshot, .. } => self.locked || !is_listed(snapshot),
             RepoChange::MarkVerified { snapshot } => !is_listed(snapshot),
+            RepoChange::Answer { snapshot, .. } => !is_listed(snapshot),
             RepoChange::Lock { .. } => self.locked,
             // These depend on key slots and descriptions, which the model does not track.
             RepoChange::SetKeySlots { .. } | RepoChange::Describe { .. } => true,
@@ -616,19 +619,24 @@ impl Repo {
 }
 
 impl Snapshot {
-    /// Whether the snapshot persists until it is forgotten. Checkpoints expire on their own.
+    /// Whether the snapshot persists until it is forgotten. Checkpoints and departures expire on their own.
     fn stays(&self) -> bool {
-        self.place == Place::Listed && !self.record.label.partial
+        self.place == Place::Listed && self.record.label.is_backup()
     }
 
     fn shows_as(&mut self, row: &SnapshotRecord) -> bool {
         let committed_ms = row.committed_ms;
-        let live = Vec::new();
         let timely = self.committed_ms.is_none_or(|known| known == committed_ms);
         self.committed_ms = Some(committed_ms);
-        // Listings omit the live set.
-        timely && *row == SnapshotRecord { committed_ms, live, ..self.record.as_ref().clone() }
+        timely && fixed_part(row) == fixed_part(&self.record)
     }
+}
+
+/// Listings omit the live set, and later backups add to the lineage in a label.
+fn fixed_part(record: &SnapshotRecord) -> (SnapshotRecord, Lineage) {
+    let mut fixed = SnapshotRecord { committed_ms: 0, live: Vec::new(), ..record.clone() };
+    fixed.label.tags.clear();
+    (fixed, Lineage { is_compared: false, answer: None, ..record.label.lineage() })
 }
 
 fn live(snapshot: &SnapshotRecord) -> Option<RoaringTreemap> {

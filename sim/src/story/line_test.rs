@@ -83,8 +83,9 @@ async fn requests_do_not_grow_with_the_repository() {
     home.write("new", 1 << 20);
     let (saved, _, backup) = measure(&home, home.back_up()).await;
     let (_, _, restore) = measure(&home, home.restore(&saved)).await;
+    // This client has no local cache, so the comparison with the last snapshot reads the new tree back.
     assert!(
-        listing.requests <= 20 && backup.requests <= 60 && restore.requests <= 20 + 5 * 21,
+        listing.requests <= 20 && backup.requests <= 60 + 2 && restore.requests <= 20 + 5 * 21,
         "{listing:?} {backup:?} {restore:?}"
     );
 }

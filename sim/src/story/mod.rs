@@ -56,6 +56,7 @@ use farshore_client::{Error, Repository};
 use farshore_core::catalogue::EXPORT_REPO;
 use farshore_core::host::Disk;
 use farshore_core::host::task::set_strict;
+use farshore_core::id::SnapshotId;
 use farshore_core::limits::BUCKET_CONNECTIONS;
 use farshore_core::policy::widest_default;
 use farshore_core::shard::{SHARD_HEADER_BYTES, ShardHeader};
@@ -123,6 +124,14 @@ struct Saved {
     snapshot: Arc<Promise>,
     /// Unless it is 0, the command exits with 14.
     degraded_packs: u32,
+}
+
+impl Saved {
+    /// Its id, and those of the departures, which would keep its deleted files.
+    async fn with_departures(&self, agent: &Agent) -> Vec<SnapshotId> {
+        let departures = agent.client().departures(agent.repository(0).id()).await.unwrap();
+        departures.iter().map(|one| one.id).chain([self.snapshot.id.parse().unwrap()]).collect()
+    }
 }
 
 impl Home {
@@ -297,8 +306,10 @@ impl Home {
     }
 
     async fn forget(&self, saved: &Saved) {
-        let id = saved.snapshot.id.parse().unwrap();
-        self.command(async |agent| agent.repository(0).forget(&[id], false).await.unwrap()).await;
+        self.command(async |agent| {
+            agent.repository(0).forget(&saved.with_departures(agent).await, false).await.unwrap()
+        })
+        .await;
     }
 
     async fn status(&self) -> ClusterStatus {

@@ -18,7 +18,7 @@ async fn with_sparse_pack() -> (Home, Saved, Saved) {
 
 /// The calls fail if their export does, but are committed.
 async fn purge(agent: &Agent, saved: &Saved) {
-    let ids = [saved.snapshot.id.parse().unwrap()];
+    let ids = saved.with_departures(agent).await;
     let _ = agent.repository(0).forget(&ids, false).await;
     let _ = agent.repository(0).purge(&ids, true).await;
 }
@@ -64,18 +64,18 @@ async fn a_garbled_shard_does_not_count_as_repaired_and_is_not_sent_every_night(
     home.pass_days(1);
     home.status().await;
     assert!(is_reported(&home).await);
-    // Only the store's probe sends as much as a shard, and its pauses grow.
-    let mut days_with_upload = 0;
+    // Only a probe sends as much as a shard. Each of the store's two nodes makes its third on day 9 at the earliest.
+    let mut uploads = 0;
     let mut bytes_down = 0;
-    for _ in 0..9 {
+    for _ in 0..8 {
         line.take_traffic();
         home.pass_days(1);
         assert_eq!(home.status().await.under_target, 1);
         let traffic = line.take_traffic();
-        days_with_upload += u32::from(traffic.bytes_up as usize >= good[0].1.len());
+        uploads += traffic.bytes_up as usize / good[0].1.len();
         bytes_down += traffic.bytes_down;
     }
-    assert!(days_with_upload <= 2 && bytes_down < 9 * 500_000, "{days_with_upload} {bytes_down}");
+    assert!(uploads <= 2 * 2 && bytes_down < 8 * 500_000, "{uploads} {bytes_down}");
 
     home.set_refusal(0, None);
     home.pass_days(7);

@@ -30,7 +30,7 @@ use farshore_core::policy::Policy;
 use farshore_core::retention::BackupResult;
 use farshore_sdk::health::report::{Report, load_report};
 use farshore_sdk::health::status::until_full;
-use farshore_sdk::health::{Code, Subject};
+use farshore_sdk::health::{Code, Subject, questions};
 use farshore_sdk::local_cluster;
 use std::ffi::OsString;
 use std::path::Path;
@@ -109,9 +109,7 @@ fn origin(args: &BackupArgs) -> Origin {
 fn job_run(args: &BackupArgs, global: &Global) -> Result<JobRun, Exit> {
     let mut run = origin::inherited_run();
     let Excludes { exclude, iexclude, exclude_file, iexclude_file } = &args.exclusions.excludes;
-    run.exclude_files =
-        exclude_file.iter().chain(iexclude_file).map(|file| os::stored_path(file).into()).collect();
-    if !run.exclude_files.is_empty() && origin::inherited().is_some() {
+    if exclude_file.len() + iexclude_file.len() > 0 && origin::inherited().is_some() {
         let own = Excludes {
             exclude: exclude.clone(),
             iexclude: iexclude.clone(),
@@ -164,7 +162,6 @@ async fn report(
         disks: &disks,
         incomplete: &incomplete,
         is_unconfirmed: saved.is_unconfirmed,
-        is_unaudited: saved.is_unaudited,
         group,
         freeze_error: freeze_error.as_deref(),
         policy,
@@ -182,12 +179,12 @@ async fn report(
     } else if !global.quiet {
         print!("{}", outcome.text(is_plain));
     }
-    outcome
-        .encryption_warning()
-        .iter()
-        .chain(&outcome.collapse_warning())
-        .for_each(|warning| terminal::warn(global, warning));
-    // The agent says this of a job's backup.
+    let asked = &summary.departed.questions;
+    // The agent says these things of a job's backup.
+    for one in if origin::inherited().is_none() { &asked[..] } else { &[] } {
+        let found = questions::finding(Subject::Cluster, one.to_string(), one.question, &one.id.short());
+        terminal::warn(global, &format!("{}; {}", found.text, found.next));
+    }
     if let (Some(snapshot), 1..) = (summary.snapshot.or(summary.info.parent), summary.under_target)
         && origin::inherited().is_none()
     {

@@ -1,6 +1,7 @@
 //! The summary of a backup, as JSON and as text. JSON fields follow restic, with additions.
 
 use super::disks::DiskJson;
+use crate::output::departure::describe_departed;
 use crate::output::json::{Id, Time};
 use crate::output::snapshot::{BackupStatsJson, results};
 use crate::output::terminal::display_path;
@@ -8,11 +9,10 @@ use crate::output::text::describe_losses;
 use farshore_client::api::ClusterStatus;
 use farshore_client::backup;
 use farshore_client::backup::incomplete::IncompletePath;
-use farshore_client::format::snapshot::COLLAPSED_TAG;
 use farshore_client::vm::DiskReport;
 use farshore_core::id::hex;
 use farshore_core::policy::Policy;
-use farshore_core::retention::ENCRYPTED_TAG;
+use farshore_core::retention::Question;
 use farshore_core::units::{Bytes, clock};
 use farshore_sdk::health::status::is_away;
 use schemars::JsonSchema;
@@ -25,7 +25,6 @@ pub struct Outcome<'a> {
     pub disks: &'a [DiskReport],
     pub incomplete: &'a [IncompletePath],
     pub is_unconfirmed: bool,
-    pub is_unaudited: bool,
     pub group: Option<[u8; 16]>,
     pub freeze_error: Option<&'a str>,
     pub policy: Policy,
@@ -73,6 +72,14 @@ pub struct Summary {
     looks_encrypted: bool,
     /// Whether the source has shrunk to less than half since its last backup.
     collapsed: bool,
+    /// Number of files that have left since the last backup, and are kept. Renamed ones do not count.
+    files_left: u64,
+    /// Their size in bytes.
+    bytes_left: u64,
+    /// The largest file or directory that has left without a question; null if there is none.
+    largest_left: Option<LargestJson>,
+    /// The questions that have no answer. They make the snapshot incomplete.
+    questions: Vec<QuestionJson>,
     /// The disks of a machine or an NBD export; empty for other sources.
     disks: Vec<DiskJson>,
     /// Why the guest agent did not freeze or thaw the guest; null if it did, or was not asked.
@@ -98,6 +105,42 @@ struct IncompleteJson {
     left_out: bool,
 }
 
+#[derive(Serialize, JsonSchema)]
+struct LargestJson {
+    /// Absolute path.
+    path: String,
+    /// The departure that has it.
+    id: Id,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct QuestionJson {
+    /// The departure that has its files. `schedule accept` and `schedule drop` take it.
+    id: Id,
+    /// What it asks about.
+    #[schemars(extend("enum" = Question::ALL.map(Question::as_str)))]
+    kind: &'static str,
+    /// Number of its files that have not returned.
+    files: u64,
+    /// The question in words, with the largest paths.
+    text: String,
+    /// Whether it is only about paths that could not be read.
+    unreadable: bool,
+}
+
+impl From<&backup::OpenQuestion> for QuestionJson {
+    fn from(one: &backup::OpenQuestion) -> Self {
+        let kind = one.question.as_str();
+        QuestionJson {
+            id: Id::new(one.id),
+            kind,
+            files: one.files,
+            text: one.to_string(),
+            unreadable: one.is_unreadable,
+        }
+    }
+}
+
 /// The redundancy of a new snapshot.
 #[derive(Serialize, JsonSchema)]
 struct Durability {
@@ -119,7 +162,8 @@ impl Outcome<'_> {
     /// The summary as JSON. The times are Unix milliseconds.
     pub fn json(&self, (start_ms, end_ms): (u64, u64), sources_missing: u64) -> Summary {
         let summary = self.summary;
-        let info = &self.summary.info;
+        let info = &summary.info;
+        let departed = &summary.departed;
         Summary {
             stats: (&info.stats).into(),
             total_duration: self.elapsed.as_secs_f64(),
@@ -129,7 +173,7 @@ impl Outcome<'_> {
             snapshot_time_ms: summary.snapshot.map(|_| info.time_ms),
             result: info.result().as_str(),
             unconfirmed: self.is_unconfirmed,
-            unaudited: self.is_unaudited,
+            unaudited: departed.is_unaudited,
             incomplete_paths: self
                 .incomplete
                 .iter()
@@ -145,6 +189,13 @@ impl Outcome<'_> {
             sources_missing,
             looks_encrypted: info.looks_encrypted(),
             collapsed: info.has_collapsed(),
+            files_left: departed.amount.files,
+            bytes_left: departed.amount.bytes,
+            largest_left: departed
+                .largest
+                .as_ref()
+                .map(|(path, id)| LargestJson { path: display_path(path), id: Id::new(*id) }),
+            questions: departed.questions.iter().map(Into::into).collect(),
             disks: self.disks.iter().map(DiskJson::from).collect(),
             freeze_error: self.freeze_error.map(Into::into),
             kind: info.kind.as_str(),
@@ -159,26 +210,6 @@ impl Outcome<'_> {
                 survives: self.survives.clone(),
             },
         }
-    }
-
-    /// The warning for a snapshot that looks encrypted.
-    pub fn encryption_warning(&self) -> Option<String> {
-        let id = self.summary.snapshot.filter(|_| self.summary.info.looks_encrypted())?.short();
-        Some(format!(
-            "a large share of this source has changed and no longer compresses; ransomware may have encrypted \
-             it. Retention keeps the snapshot before {id} for 30 days. See docs/one-machine/ransomware.md, \
-             or if the change is yours: farshore tag --remove {ENCRYPTED_TAG} {id}"
-        ))
-    }
-
-    /// The warning for a snapshot that has far less data than the one before it.
-    pub fn collapse_warning(&self) -> Option<String> {
-        let id = self.summary.snapshot.filter(|_| self.summary.info.has_collapsed())?.short();
-        Some(format!(
-            "this source has shrunk to {}, less than half of its last backup, which retention keeps for 30 days. \
-             If the change is yours: farshore tag --remove {COLLAPSED_TAG} {id}",
-            Bytes(self.summary.info.stats.total_bytes)
-        ))
     }
 
     /// The summary as text.
@@ -199,6 +230,10 @@ impl Outcome<'_> {
             }
             _ => String::new(),
         };
+        let left = match summary.departed.amount.files {
+            0 => String::new(),
+            files => describe_departed(files) + "\n",
+        };
         let scheme = if is_plain { String::new() } else { format!(" as {} shards", summary.scheme) };
         let end = match (summary.snapshot, dry_run) {
             (Some(id), _) => format!("{kind} snapshot {} saved{parent}; it survives {survives}", id.short()),
@@ -208,7 +243,7 @@ impl Outcome<'_> {
         format!(
             "Files:   {:>8} new, {:>8} changed, {:>8} unmodified\nDirs:    {:>8} new, {:>8} changed, {:>8} unmodified\n\
              Read {}, new {} in {} chunks, packed {}, sent {}{scheme}\n{skipped}\
-             processed {} files, {} in {} ({rate}/s)\n{end}\n",
+             processed {} files, {} in {} ({rate}/s)\n{left}{end}\n",
             s.files_new,
             s.files_changed,
             s.files_unmodified,

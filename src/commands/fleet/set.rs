@@ -94,6 +94,12 @@ fn settings(args: &FleetSetArgs) -> Result<Vec<Setting>, Exit> {
     }
     let rules = untagged_policy(&args.rules);
     rules.check()?;
+    if rules.is_empty() && rules.keep_deleted_ms.is_some() {
+        return Err(bad(
+            "keep-deleted",
+            &"it is part of the policy, so give the other --keep-… rules with it",
+        ));
+    }
     if args.no_retention || !rules.is_empty() {
         all.push(Setting::Retention((!rules.is_empty()).then(|| rules.to_string())));
     }

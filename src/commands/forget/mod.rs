@@ -20,10 +20,11 @@ use farshore_client::Repository;
 use farshore_client::client::purge::{forget_and_purge, kept_from_early_purge};
 use farshore_client::list::{Filter, pick};
 use farshore_client::retention::plan::Selection;
-use farshore_client::retention::{ForgetPlan, Keep};
+use farshore_client::retention::{ForgetPlan, Keep, Policy, lock_of};
 use farshore_client::snapshot_index::{Saved, SnapshotIndex};
 use farshore_core::id::SnapshotId;
 use farshore_core::retention::Reason;
+use farshore_core::units::{Bytes, total};
 use farshore_sdk::files::shell_word;
 use report::{Group, StoredPolicy};
 
@@ -67,10 +68,19 @@ pub async fn run(args: ForgetArgs, global: &Global) -> Result<u8, Exit> {
             .map_err(|why| Exit::failure(format!("{why}; add --unsafe-allow-remove-all to confirm")))?;
     }
     let mut unlisted = Vec::new();
+    if remove_all && args.series_of.is_none() {
+        let (settings, now_ms) = repository.settings().await?;
+        let departures = repository.list(&filter).await?.departures;
+        unlisted.extend(
+            departures
+                .into_iter()
+                .filter(|one| lock_of(one, &settings, now_ms).is_none() || args.bypass_governance),
+        );
+    }
     if remove_all && args.purge && args.series_of.is_none() {
         // A purge of everything includes the trash and the checkpoints of interrupted backups.
         for more in [repository.trash(&filter).await?, repository.checkpoints(&filter).await?] {
-            unlisted.extend(more.snapshots);
+            unlisted.extend(more.with_departures());
         }
     }
     if global.json {
@@ -83,7 +93,16 @@ pub async fn run(args: ForgetArgs, global: &Global) -> Result<u8, Exit> {
         if !remove_all {
             println!("Retention rules: {}", plan.describe());
         }
-        plan.groups.iter().for_each(|group| table::print_group(&plan, group, &args));
+        if remove_all || !plan.policy.is_empty() {
+            plan.groups.iter().for_each(|group| table::print_group(&plan, group, &args));
+        }
+        if !plan.expired.is_empty() {
+            let size = Bytes(total(plan.expired.iter().map(|one| one.bytes)));
+            println!(
+                "remove {} of deleted files, {size}",
+                text::count(plan.expired.len() as u64, "snapshot")
+            );
+        }
     }
     let mut removed = plan.removed();
     removed.extend(unlisted.iter().map(|snapshot| snapshot.id));
@@ -136,7 +155,7 @@ fn doubt(index: &SnapshotIndex, member: &Saved) -> Option<String> {
 /// Whether to remove every matching snapshot. An empty policy is an error unless that is explicitly
 /// allowed.
 fn remove_all(args: &ForgetArgs, keep: &Keep, filter: &Filter) -> Result<bool, Exit> {
-    if !keep.policy.is_empty() || !keep.tags.is_empty() {
+    if keep.policy != Policy::default() || !keep.tags.is_empty() {
         return Ok(false);
     }
     if !args.unsafe_allow_remove_all {

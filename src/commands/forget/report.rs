@@ -5,7 +5,7 @@ use crate::output::snapshot::SnapshotJson;
 use crate::output::terminal::display_paths;
 use farshore_client::list::Snapshot;
 use farshore_client::retention::{ForgetPlan, GroupPlan};
-use farshore_core::retention::Verdict;
+use farshore_core::retention::{Reason, Verdict};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -100,7 +100,7 @@ impl KeepReason {
         KeepReason {
             snapshot: snapshot.into(),
             matches: plan.reasons(verdict),
-            until: verdict.reasons.iter().map(|reason| plan.until(verdict, reason)).collect(),
+            until: verdict.reasons.iter().map(Reason::until).collect(),
             ends: end.ends,
             by_newer: end.by_newer,
             not_before: end.not_before_ms.map(Time::from_ms),

@@ -66,7 +66,7 @@ fn print_explanation(plan: &ForgetPlan, verdict: &Verdict) {
     for (reason, text) in verdict.reasons.iter().zip(plan.reasons(verdict)) {
         match reason {
             Reason::Locked { .. } => println!("{INDENT}{text}"),
-            _ => println!("{INDENT}{text}: until {}", plan.until(verdict, reason)),
+            _ => println!("{INDENT}{text}: until {}", reason.until()),
         }
     }
     println!("{INDENT}{}", if verdict.kept() { describe_expiry(verdict) } else { "no rule keeps it".into() });

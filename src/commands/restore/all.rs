@@ -60,6 +60,13 @@ pub(super) async fn run(request: &Request<'_>) -> Result<(), Exit> {
     forgotten.iter().for_each(|job| {
         warn(global, &format!("missing: all snapshots of job {job} were forgotten; see farshore undelete"))
     });
+    if plan.state.deleted_files > 0 {
+        let files = count(plan.state.deleted_files, "file");
+        let text = format!(
+            "not restored: {files} that had left before the last backup; to get them, add --with-deleted"
+        );
+        if global.json { warn(global, &text) } else { print_info(global, &text) }
+    }
     warn_of_other_history(request).await?;
     if let Some(file) = file
         && !args.dry_run
@@ -110,6 +117,7 @@ async fn warn_of_other_history(Request { repository, global, .. }: &Request<'_>)
 async fn wanted(Request { filter, args, .. }: &Request<'_>, index: &SnapshotIndex) -> Result<Wanted, Exit> {
     let mut wanted = Wanted::default();
     wanted.filter = (*filter).clone();
+    wanted.with_deleted = args.with_deleted;
     wanted.moves = JobsFile::read(None).iter().flat_map(|file| Identity::moves(&file.config.state)).collect();
     let machines = index.machines(filter);
     if machines.len() > 1 {
@@ -177,7 +185,11 @@ fn list(state: &LastState, global: &Global) {
     for Part { snapshot, role, is_entire, .. } in &state.parts {
         let info = &snapshot.info;
         let size = if *is_entire { Bytes(info.stats.total_bytes).to_string() } else { "a part".into() };
-        let retired = if *role == Role::Retired { " (no longer backed up)" } else { "" };
+        let retired = match role {
+            Role::Retired => " (no longer backed up)",
+            Role::Departed => " (files that have left)",
+            _ => "",
+        };
         table.row([
             format!("  {}", snapshot.id.short()),
             zone::time(info.time_ms),

@@ -54,10 +54,11 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
     {
         if select != Select::default()
             || args.delete
+            || args.with_deleted
             || matches!(overwrite, Overwrite::IfNewer | Overwrite::Never)
         {
             return Err(Exit::failure(
-                "a disk is always overwritten, so patterns, --delete and --overwrite do not apply",
+                "a disk is always overwritten, so patterns, --delete, --with-deleted and --overwrite do not apply",
             ));
         }
         return Box::pin(image::run(&open(&args, global).await?, name, &args, global)).await;
@@ -87,8 +88,13 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
         Some(name) => {
             let snapshot = find(&request, name).await?;
             let root = spec.path.map(|path| ObjectUrl::stored_path(&path).unwrap_or(path));
-            restore(&request, &snapshot, None, &Options { root, ..request.options.clone() }, &args.target)
-                .await??;
+            let options = Options { root, ..request.options.clone() };
+            if args.with_deleted {
+                let (repository, merged) = &repository.with_deleted(&snapshot).await?;
+                restore(&Request { repository, ..request }, merged, None, &options, &args.target).await??;
+            } else {
+                restore(&request, &snapshot, None, &options, &args.target).await??;
+            }
         }
     }
     Ok(exit::OK)

@@ -9,6 +9,7 @@ use crate::install::identity::Identity;
 use crate::jobs::agent::config::{Hook, Job};
 use crate::jobs::agent::publish;
 use crate::jobs::agent::state::Run;
+use crate::jobs::answers::{self, Addressee};
 use crate::jobs::control;
 use crate::jobs::file::JobsFile;
 use crate::jobs::view::{self, JobView};
@@ -67,26 +68,11 @@ pub async fn run(args: ScheduleArgs, global: &Global) -> Result<u8, Exit> {
             );
         }
         (Some(ScheduleCommand::Accept { job, paths }), _) => {
-            let job = choose(&file, job)?.clone();
-            let accepted = control::accept(&mut file, &job, &paths)?.join("\n  ");
-            print_info(
-                global,
-                &format!(
-                    "From its next run on, job {} is good even if these are unreadable, changing or left out:\n  {accepted}",
-                    job.name
-                ),
-            );
+            let to = addressee(&file, job)?;
+            print_info(global, &answers::accept(&mut file, &to, &paths, global).await?);
         }
         (Some(ScheduleCommand::Drop { job }), _) => {
-            let job = choose(&file, job)?;
-            let dropped = control::drop_left_out(&file.config, job)?.join("\n  ");
-            print_info(
-                global,
-                &format!(
-                    "With its next run, job {} gives these up. They then stay only until their snapshots expire:\n  {dropped}",
-                    job.name
-                ),
-            );
+            print_info(global, &answers::give_up(&file.config, &addressee(&file, job)?, global).await?);
         }
         (Some(ScheduleCommand::Recover { host, yes, no_timer, old_home }), _) => {
             let choices = recovery::Choices { host, enables_commands: yes, no_timer, old_home };
@@ -142,6 +128,13 @@ fn choose(file: &JobsFile, name: Option<String>) -> Result<&Job, Exit> {
         (Some(name), _) => file.config.job(&name),
         (None, [only]) => Ok(only),
         (None, _) => Err(Exit::failure("name a job; `farshore schedule` lists them")),
+    }
+}
+
+fn addressee(file: &JobsFile, name: Option<String>) -> Result<Addressee, Exit> {
+    match name {
+        Some(name) => Addressee::parse(&file.config, &name),
+        None => Ok(Addressee::Job(choose(file, None)?.clone().into())),
     }
 }
 

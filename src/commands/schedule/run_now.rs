@@ -8,6 +8,7 @@ use crate::jobs::agent::state::{Kind, Request, Run, RunResult, is_claimed};
 use crate::jobs::agent::{self, Ended, Scope};
 use crate::jobs::file::JobsFile;
 use crate::jobs::{control, environment};
+use crate::output::departure::describe_departed;
 use crate::output::json;
 use crate::output::progress::Line;
 use crate::output::terminal::{print_info, warn};
@@ -108,6 +109,9 @@ fn report(run: &Run, global: &Global) -> Result<(), Exit> {
             Bytes(run.bytes_added)
         ),
     );
+    if run.files_left > 0 {
+        print_info(global, &describe_departed(run.files_left));
+    }
     let incomplete = if run.result == RunResult::Incomplete { "the backup is incomplete: " } else { "" };
     run.cause.iter().for_each(|cause| warn(global, &format!("{incomplete}{cause}")));
     Ok(())

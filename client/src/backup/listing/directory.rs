@@ -1,12 +1,12 @@
 //! Lists directories page by page, and applies the exclusion rules to their entries.
 
 use super::{Outcomes, Position};
+use crate::backup::rules::Rule;
 use crate::backup::rules::{Inherited, Rules};
 use crate::error::Error;
 use crate::files::mounts::Unexamined;
 use crate::files::source::join;
 use crate::files::{FileKind, Listed, Listing, Meta, Source, Stat};
-use crate::format::scope::Rule;
 use crate::format::tree::name_is_sound;
 use crate::pattern::{self, PatternList};
 use farshore_core::limits::TREE_DEPTH_MAX;
@@ -27,7 +27,6 @@ pub(crate) struct Page {
 }
 
 /// An entry to save, or something to report.
-#[expect(clippy::large_enum_variant, reason = "nearly all are entries")]
 pub(crate) enum Found {
     Entry {
         name: Vec<u8>,
@@ -354,7 +353,7 @@ impl Lister {
             let rule = match left_out {
                 _ if is_kernel => Rule::Kernel,
                 true if self.rules.is_too_large(&stat) => Rule::Size,
-                true => Rule::IgnoreFile,
+                true => Rule::IgnoreFile(dir.inherited.ignore_file(&path, is_dir)),
                 false => Rule::Boundary,
             };
             draft.found.push(Found::LeftOut(path.clone(), rule));

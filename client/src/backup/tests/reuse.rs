@@ -26,7 +26,7 @@ async fn steps(bench: &Bench, parent: Summary) -> Vec<Step> {
     let options = bench.options(SnapshotKind::Incremental, &["/src"]);
     let (run, _lease) =
         Run::open(ctx, &options, &options.paths, ctx.catalogue.topology().await.unwrap()).await.unwrap();
-    let base = ParentSnapshot { id: parent.snapshot.unwrap(), info: parent.info };
+    let base = ParentSnapshot { id: parent.snapshot.unwrap(), info: parent.info, scope: Default::default() };
     let (out, mut steps) = mpsc::channel(1_000);
     let pages = Pages::start(&ctx.host, ctx.source.clone(), &options);
     run.scan(pages, Some(&base), &ParentFiles::new(ctx, None), &ChunkTracker::default(), out).await.unwrap();

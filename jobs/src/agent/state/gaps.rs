@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 /// Further groups are merged.
 const GROUPS_MAX: usize = 20;
 /// The paths that a description names.
-const NAMED_MAX: usize = 3;
+pub(super) const NAMED_MAX: usize = 3;
 /// Hidden directories that many programs share, each with the depth of a program's own directory below it.
 const SHARED_DIRS: [(&str, usize); 4] = [(".cache", 1), (".config", 1), (".local", 2), (".var", 2)];
 
@@ -20,7 +20,7 @@ pub(crate) struct Gap {
     pub path: String,
     /// `None` if it changed while it was read.
     pub error: Option<String>,
-    /// Whether the job had it, and has left it out.
+    /// Whether a question names it.
     #[serde(default)]
     pub left_out: bool,
 }
@@ -30,8 +30,6 @@ pub(crate) struct Gap {
 pub(crate) struct Gaps {
     /// The unreadable paths with their errors, by the time at which they were first found.
     unreadable: BTreeMap<u64, BTreeMap<String, String>>,
-    /// Those of them that the job had, and now leaves out.
-    left_out: BTreeSet<String>,
     /// The files that changed, by their area.
     changed: BTreeMap<String, BTreeSet<String>>,
     /// What else is wrong, by a name for it.
@@ -43,20 +41,19 @@ pub(crate) struct Group {
     pub name: String,
     pub text: String,
     pub is_intermittent: bool,
-    pub is_left_out: bool,
 }
 
 impl Gaps {
     /// The gaps after a backup of these `sources`.
     pub(crate) fn after(&self, found: &[Gap], sources: &[PathBuf], now_ms: u64) -> Gaps {
         let mut gaps = Gaps::default();
+        let found = || found.iter().filter(|gap| !gap.left_out);
         let since = |path: &String| {
             self.unreadable.iter().find(|(_, paths)| paths.contains_key(path)).map(|(since, _)| *since)
         };
         let is_full = self.unreadable.len() >= GROUPS_MAX
-            && found.iter().any(|gap| gap.error.is_some() && since(&gap.path).is_none());
-        for Gap { path, error, left_out } in found.iter().cloned() {
-            gaps.left_out.extend(left_out.then(|| path.clone()));
+            && found().any(|gap| gap.error.is_some() && since(&gap.path).is_none());
+        for Gap { path, error, .. } in found().cloned() {
             let Some(error) = error else {
                 let area = Some(area(Path::new(&path), sources))
                     .filter(|area| gaps.changed.len() < GROUPS_MAX || gaps.changed.contains_key(area));
@@ -81,35 +78,15 @@ impl Gaps {
         unreadable.chain(self.changed.keys().filter(|area| !area.is_empty()))
     }
 
-    /// The paths that the job had, and now leaves out.
-    pub(crate) fn left_out(&self) -> Vec<String> {
-        self.left_out.iter().cloned().collect()
-    }
-
     pub(crate) fn groups(&self) -> impl Iterator<Item = Group> {
         let group = |name: &dyn ToString, text, is_intermittent| Group {
             name: name.to_string(),
             text,
             is_intermittent,
-            is_left_out: false,
         };
-        let unreadable = self.unreadable.iter().flat_map(move |(since, paths)| {
-            [false, true].into_iter().filter_map(move |is_left_out| {
-                let own =
-                    Vec::from_iter(paths.keys().filter(|path| self.left_out.contains(*path) == is_left_out));
-                let mut errors =
-                    Vec::from_iter(BTreeSet::from_iter(own.iter().map(|path| paths[*path].as_str())));
-                let first = paths[*own.first()?].as_str();
-                errors.retain(|error| is_left_out || *error == first);
-                let error = errors.join("; ");
-                let (name, what) = match is_left_out {
-                    true if own.len() == 1 => (format!("{since} left out"), "is no longer saved"),
-                    true => (format!("{since} left out"), "are no longer saved"),
-                    false => (since.to_string(), "could not be read"),
-                };
-                let text = format!("{} {what} ({error})", named(own.into_iter()));
-                Some(Group { is_left_out, ..group(&name, text, false) })
-            })
+        let unreadable = self.unreadable.iter().filter_map(move |(since, paths)| {
+            let text = format!("{} could not be read ({})", named(paths.keys()), paths.values().next()?);
+            Some(group(since, text, false))
         });
         let changed = self.changed.iter().map(move |(area, paths)| {
             group(area, format!("{} changed during the backup", named(paths.iter())), true)
@@ -117,13 +94,6 @@ impl Gaps {
         unreadable
             .chain(changed)
             .chain(self.other.iter().map(move |(name, text)| group(name, text.clone(), false)))
-    }
-
-    /// Why the backup is incomplete, if it is.
-    pub(crate) fn describe(&self) -> Option<String> {
-        let texts: Vec<String> = self.groups().map(|group| group.text).collect();
-        let more = if texts.len() > NAMED_MAX { "; and more" } else { "" };
-        (!texts.is_empty()).then(|| texts[..texts.len().min(NAMED_MAX)].join("; ") + more)
     }
 }
 

@@ -7,12 +7,14 @@ mod migration;
 
 mod results;
 
+mod departures;
 mod gaps;
 mod heartbeat;
 mod hold;
 mod requests;
 mod runs;
 
+pub use departures::{Asked, Largest};
 pub(crate) use gaps::Gap;
 pub(crate) use heartbeat::Heartbeat;
 pub(crate) use hold::{Hold, Survivors};
@@ -27,7 +29,6 @@ use super::config::{ConfigFile, Job};
 use super::masking::Secrets;
 use crate::exit::Exit;
 use farshore_core::host::{WallClock, real::SystemClock};
-use farshore_core::id::SnapshotId;
 use farshore_sdk::files;
 use farshore_sdk::files::shell_word;
 use farshore_sdk::health::{Code, Finding, Subject};
@@ -146,17 +147,35 @@ impl<'a> JobState<'a> {
         serde_json::from_str(&text).ok()
     }
 
-    fn given_up_path(self) -> PathBuf {
-        self.dir.join(hold::DIR).join(format!("dropped-{}", self.job.id()))
+    fn answered_path(self) -> PathBuf {
+        self.dir.join(hold::DIR).join(format!("answered-{}", self.job.id()))
     }
 
-    /// Records that the user gives up what a snapshot has left out. That has no effect once the job has a newer one.
-    pub(crate) fn give_up(self, snapshot: &str) -> Result<(), Exit> {
-        self.write_marker(&self.given_up_path(), snapshot)
+    fn answered(self) -> String {
+        files::read(&self.answered_path()).unwrap_or_default()
     }
 
-    pub(crate) fn given_up(self) -> Option<SnapshotId> {
-        files::read(&self.given_up_path()).ok()?.parse().ok()
+    /// Ends the warning about a question at once. The job's next run learns the answer from the repository.
+    pub(crate) fn note_answer(self, id: &str) -> Result<(), Exit> {
+        let known = self.results().questions;
+        if known.iter().all(|asked| asked.id != id) {
+            return Ok(());
+        }
+        let answered = self.answered();
+        let ids = known.iter().map(|asked| &*asked.id).filter(|own| *own == id || answered.contains(own));
+        self.write_marker(&self.answered_path(), &Vec::from_iter(ids).join("\n"))
+    }
+
+    /// The questions in the job's `results` that have got no answer here since.
+    pub(crate) fn open_questions(self, results: &Results) -> Vec<Asked> {
+        let answered = self.answered();
+        results.questions.iter().filter(|asked| !answered.contains(&asked.id)).cloned().collect()
+    }
+
+    /// The findings for those, unless the job's gaps name the same paths.
+    pub(crate) fn question_findings(self, results: &Results, subject: &Subject) -> Vec<Finding> {
+        let asked = self.open_questions(results).into_iter().filter(|asked| !asked.unreadable);
+        asked.map(|asked| asked.finding(subject)).collect()
     }
 
     pub(crate) fn lift(self, hold: Hold) -> Result<(), Exit> {
@@ -182,7 +201,8 @@ impl<'a> JobState<'a> {
 
     /// What needs attention, given the job's `results`.
     pub(crate) fn findings(self, results: &Results, subject: &Subject, now_ms: u64) -> Vec<Finding> {
-        let mut findings = results.findings(self.job, subject, now_ms);
+        let mut findings = self.question_findings(results, subject);
+        findings.extend(results.findings(self.job, subject, now_ms));
         if let Some((what, next)) = self.describe_hold() {
             findings.retain(|finding| !matches!(finding.code, Code::JobNew | Code::JobPaused));
             findings.push(subject.finding(Code::JobPaused, what, next));

@@ -1,14 +1,13 @@
 //! What a job's runs have shown, and the findings that follow. The status and the notifications both take
 //! them from here.
 
-use super::gaps::Gaps;
+use super::departures::{Asked, Largest};
+use super::gaps::{Gaps, NAMED_MAX};
 use super::runs::KILLED;
 use crate::agent::config::Job;
 use crate::agent::masking::Secrets;
 use crate::exit::{self, Exit};
 use crate::output::text::{period, span};
-use farshore_client::format::snapshot::COLLAPSED_TAG;
-use farshore_core::limits::SUSPICION_HOLD_MS;
 use farshore_sdk::health::cause::Cause;
 use farshore_sdk::health::{Code, Finding, Subject};
 use serde::{Deserialize, Serialize};
@@ -27,12 +26,11 @@ pub(crate) struct Results {
     pub failure: Option<Failure>,
     pub drill_failure: Option<Failure>,
     pub gaps: Gaps,
-    /// When the source last looked newly encrypted, and in which snapshot.
-    pub encrypted: Option<(u64, String)>,
+    /// The questions that its last backup has left without an answer.
+    pub questions: Vec<Asked>,
+    pub departures: Vec<Largest>,
     /// Since when the present run has made no progress, if that is long.
     pub stalled_ms: Option<u64>,
-    /// When the source last collapsed, and in which snapshot.
-    pub collapsed: Option<(u64, String)>,
     /// The snapshots that still need the tag of their run's result, with that tag. Only a migration adds any.
     pub untagged: BTreeMap<String, String>,
     /// Whether its hooks were seen to attach or detach a store.
@@ -87,6 +85,14 @@ impl Results {
         self.stalled_ms = None;
     }
 
+    /// Why the last backup is incomplete, if it is.
+    pub(crate) fn describe_gaps(&self) -> Option<String> {
+        let asked = self.questions.iter().filter(|asked| !asked.unreadable).map(|asked| asked.text.clone());
+        let texts = Vec::from_iter(asked.chain(self.gaps.groups().map(|group| group.text)));
+        let more = if texts.len() > NAMED_MAX { "; and more" } else { "" };
+        (!texts.is_empty()).then(|| texts[..texts.len().min(NAMED_MAX)].join("; ") + more)
+    }
+
     pub(crate) fn findings(&self, job: &Job, subject: &Subject, now_ms: u64) -> Vec<Finding> {
         let name = &job.name;
         let of_failure = |failure: &Failure, code, what: &str| {
@@ -102,27 +108,8 @@ impl Results {
                 format!("look for a hung mount or command, then: farshore schedule cancel {name}"),
             )
         });
-        let encrypted =
-            self.encrypted.as_ref().filter(|(at_ms, _)| now_ms.abs_diff(*at_ms) < SUSPICION_HOLD_MS);
-        let encrypted = encrypted.map(|(_, snapshot)| {
-            let what = format!("found that much of its source looks encrypted, since snapshot {snapshot}");
-            subject.finding(
-                Code::SourceEncrypted,
-                &what,
-                "check it for ransomware; see docs/one-machine/ransomware.md",
-            )
-        });
-        let collapsed =
-            self.collapsed.as_ref().filter(|(at_ms, _)| now_ms.abs_diff(*at_ms) < SUSPICION_HOLD_MS);
-        let collapsed = collapsed.map(|(_, snapshot)| {
-            let what = format!("found that its source has shrunk to less than half, in snapshot {snapshot}");
-            let next = format!("look for deleted files or a missing disk; if the change is yours: farshore tag --remove {COLLAPSED_TAG} {snapshot}");
-            subject.finding(Code::SourceCollapsed, &what, next)
-        });
         let drill = if job.drill.is_some() { self.drill_failure.as_ref() } else { None };
         let all = [
-            encrypted,
-            collapsed,
             self.failure.as_ref().map(|failure| of_failure(failure, Code::JobFailed, "failed")),
             stalled,
             self.late(job, subject, now_ms),
@@ -137,15 +124,11 @@ impl Results {
             "fix that, or count it as normal with `farshore schedule accept {name}`; then run it again: \
              farshore schedule run {name}"
         );
-        let decide = format!(
-            "if that is not intended, undo it and run the job again; otherwise give that up with `farshore schedule \
-             drop {name}`. Until then its last snapshot stays"
-        );
         let gaps = self.gaps.groups().map(|group| {
             let mut finding = subject.finding(
                 Code::JobIncomplete,
                 &format!("made an incomplete backup: {}", group.text),
-                if group.is_left_out { &decide } else { &next },
+                &next,
             );
             (finding.instance, finding.is_intermittent) = (group.name, group.is_intermittent);
             finding

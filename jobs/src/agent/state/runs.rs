@@ -52,7 +52,7 @@ pub struct Run {
     pub started_ms: u64,
     /// Milliseconds that it took, or has taken so far.
     pub duration_ms: u64,
-    /// How it ended. An incomplete run saved a snapshot, but some paths were unreadable or changing.
+    /// How it ended. An incomplete run saved a snapshot, but has gaps or an open question.
     pub result: RunResult,
     /// 0 unless it failed; null while it runs.
     pub exit_code: Option<u8>,
@@ -73,6 +73,8 @@ pub struct Run {
     pub bytes_total: u64,
     /// Bytes added to the repository, after compression and before parity.
     pub bytes_added: u64,
+    /// Number of files that have left the job since its last run, and are kept. Renamed ones do not count.
+    pub files_left: u64,
 }
 
 impl Run {

@@ -114,6 +114,7 @@ fn repo_act(change: &RepoChange, known: &RepoRecord) -> Option<RepoAct> {
             before: AuditHash(sealed_hash(&known.sealed_config)),
             after: AuditHash(sealed_hash(sealed_config)),
         },
+        RepoChange::Answer { snapshot, answer } => RepoAct::Answer { snapshot: *snapshot, answer: *answer },
         RepoChange::MarkVerified { .. } => return None,
     })
 }

@@ -18,6 +18,7 @@ mod snapshots;
 
 mod garbage;
 
+mod departures;
 mod exports;
 
 mod retention;

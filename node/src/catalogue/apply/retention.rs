@@ -4,7 +4,7 @@
 use super::super::read::Read;
 use super::super::tables::*;
 use super::super::tx::Tx;
-use super::{Outcome, Stop, live_parts, policies, quota, time};
+use super::{Outcome, Stop, departures, live_parts, policies, quota, time};
 use farshore_core::catalogue::{
     Lock, LockMode, Refusal, Reply, RepoChange, RepoLock, RepoRecord, RepoSettings, SnapshotMarks,
     SnapshotRecord,
@@ -35,6 +35,7 @@ pub(super) fn change(tx: &mut Tx, repo: RepoId, change: &RepoChange) -> Outcome 
         }
         RepoChange::SetQuota { quota } => quota::set(tx, repo, *quota),
         RepoChange::SetConfig { sealed_config } => set_config(tx, repo, sealed_config),
+        RepoChange::Answer { snapshot, answer } => departures::answer(tx, repo, *snapshot, *answer),
     }
 }
 

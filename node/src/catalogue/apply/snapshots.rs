@@ -9,10 +9,11 @@ use super::super::read::Read;
 use super::super::stored_live;
 use super::super::tables::*;
 use super::super::tx::Tx;
-use super::{Outcome, Stop, garbage, live_parts, ordinals, quota, retention, upkeep};
+use super::{Outcome, Stop, departures, garbage, live_parts, ordinals, quota, retention, upkeep};
 use farshore_core::catalogue::live_parts::decode_manifest;
 use farshore_core::catalogue::{Refusal, Reply, RepoSettings, SnapshotLabel, SnapshotRecord};
 use farshore_core::id::{LivePartId, PackNo, RepoId, SessionId, SnapshotId};
+use farshore_core::level::LEVEL_DEPARTURES;
 use farshore_core::limits::{
     DEGRADED_SCAN_ROWS_MAX, PAGE_ROWS_MAX, SNAPSHOT_BITMAP_BYTES_MAX, SNAPSHOT_SEALED_BYTES_MAX,
     SNAPSHOT_TAGS_MAX,
@@ -78,6 +79,9 @@ pub(super) fn commit(
     tx.put::<LiveSets>(&key, &snapshot.live)?;
     if tx.state.level >= LastEncrypted::LEVEL && row.label.tags.contains(&ENCRYPTED_TAG_HASH.0) {
         tx.put::<LastEncrypted>(&snapshot.repo, &snapshot.id)?;
+    }
+    if tx.state.level >= LEVEL_DEPARTURES {
+        departures::mark_compared(tx, &row)?;
     }
     Ok(committed_reply(tx, row.committed_ms, snapshot.repo, &snapshot.live)?)
 }

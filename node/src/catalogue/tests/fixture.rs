@@ -16,6 +16,7 @@ use farshore_core::catalogue::*;
 use farshore_core::erasure::Scheme;
 use farshore_core::id::*;
 use farshore_core::policy::Policy;
+use farshore_core::retention::Answer;
 use farshore_core::shard::{PackInfo, ShardHeader};
 use farshore_core::topology::{Change, Intent, Name, NodeRecord, NodeState};
 use serde::{Serialize, de::DeserializeOwned};
@@ -323,17 +324,18 @@ fn audit_records() -> Vec<(AuditRecord, String)> {
         RepoAct::SetRetention { policy: Some("last=3".into()) },
         RepoAct::SetPolicy { policy: repo().policy, scheme: scheme() },
     ];
-    let (of_repo, all_repo) = variants!(RepoAct: Forget, Undelete, Purge, LockSnapshot, Lock, SetTrash, SetRetention, SetPolicy, SetKeySlots, Describe, SetQuota, SetConfig);
+    let (of_repo, all_repo) = variants!(RepoAct: Forget, Undelete, Purge, LockSnapshot, Lock, SetTrash, SetRetention, SetPolicy, SetKeySlots, Describe, SetQuota, SetConfig, Answer);
     let before = AuditHash([7; 32]);
     let after = AuditHash([8; 32]);
     let set_slots = RepoAct::SetKeySlots { was: 300, now: 2, before, after };
     let describe = RepoAct::Describe { snapshot: SNAPSHOT, before, after };
     let set_config = RepoAct::SetConfig { before, after };
+    let answer = RepoAct::Answer { snapshot: SNAPSHOT, answer: Answer::Dropped };
     let set_quota = RepoAct::SetQuota { quota: quota() };
     assert_eq!(
         repo_acts
             .iter()
-            .chain([&set_slots, &describe, &set_quota, &set_config])
+            .chain([&set_slots, &describe, &set_quota, &set_config, &answer])
             .map(of_repo)
             .collect::<Vec<_>>(),
         all_repo
@@ -479,7 +481,7 @@ fn every_command_has_a_fixture() {
 fn every_change_of_a_repository_has_a_fixture() {
     let variants = variants!(
         RepoChange: Forget, Undelete, Purge, LockSnapshot, Lock, SetTrash, SetRetention, MarkVerified, SetPolicy,
-        SetKeySlots, Describe, SetQuota, SetConfig
+        SetKeySlots, Describe, SetQuota, SetConfig, Answer
     );
     let snapshots = vec![SNAPSHOT];
     let samples = vec![
@@ -501,6 +503,7 @@ fn every_change_of_a_repository_has_a_fixture() {
         },
         RepoChange::SetQuota { quota: quota() },
         RepoChange::SetConfig { sealed_config: vec![1, 2] },
+        RepoChange::Answer { snapshot: SNAPSHOT, answer: Answer::Dropped },
     ];
     every("changes-v1", MESSAGE_VERSION, variants, samples);
 }

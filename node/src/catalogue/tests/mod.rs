@@ -4,6 +4,7 @@ mod audit;
 mod bounds;
 mod commands;
 mod compare;
+mod departures;
 mod example;
 mod fixture;
 mod history;

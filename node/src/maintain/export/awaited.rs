@@ -12,7 +12,8 @@ use std::ops::RangeInclusive;
 /// running backup do not, nor do reports, except the one that confirms a snapshot.
 pub(crate) fn is_awaited(command: &Command) -> bool {
     match command {
-        Command::CommitSnapshot { snapshot, .. } => !snapshot.label.partial,
+        // A departure promises nothing before the snapshot that follows it.
+        Command::CommitSnapshot { snapshot, .. } => snapshot.label.is_backup(),
         Command::ChangeRepository { change, .. } => !matches!(change, RepoChange::MarkVerified { .. }),
         Command::ChangeMembers { versions, .. } => versions.is_some(),
         Command::CreateRepository { .. }

@@ -19,16 +19,15 @@ use crate::maintain::membership::failure_detector::FailureDetector;
 use crate::maintain::repair::status::Repairs;
 use std::collections::BTreeSet;
 
-use crate::maintain::gc::retention::forget;
+use crate::maintain::gc::retention::forget_stale;
 use crate::maintain::gc::stronger::snapshots_to_keep;
 use crate::plan::{GarbagePlan, Totals, plan_garbage};
 use crate::store::compactions::Purpose;
 use crate::worker::WorkFailed;
-use farshore_core::catalogue::{Command, CondemnedPack, Reply, RepoChange, SnapshotRecord};
+use farshore_core::catalogue::{Command, CondemnedPack, Reply, RepoChange};
 use farshore_core::id::{PackNo, RepoId, SnapshotId};
 use farshore_core::limits::{
-    CHECKPOINT_KEEP_MS, COLLECT_CALL_MS, GARBAGE_CHUNKS_MAX, GARBAGE_PACKS_MAX, PAGE_ROWS_MAX,
-    SNAPSHOTS_PER_COMMAND_MAX,
+    COLLECT_CALL_MS, GARBAGE_CHUNKS_MAX, GARBAGE_PACKS_MAX, PAGE_ROWS_MAX, SNAPSHOTS_PER_COMMAND_MAX,
 };
 use farshore_core::mutant::{Mutant, mutant};
 use std::sync::Arc;
@@ -310,29 +309,6 @@ fn trash_of(view: &View, repo: RepoId) -> Result<Vec<(SnapshotId, u64)>, WorkFai
             None => return Ok(all),
         }
     }
-}
-
-/// Forgets old checkpoints that no later backup of their group has replaced.
-async fn forget_stale(ctx: &NodeContext, view: &View, repo: RepoId) -> Result<(), WorkFailed> {
-    let mut stale = Vec::new();
-    let mut after = None;
-    let now_ms = view.witnessed_ms()?;
-    loop {
-        let page = view.snapshots(repo, after, PAGE_ROWS_MAX, false)?;
-        let is_stale = |s: &&SnapshotRecord| {
-            s.label.partial && now_ms >= s.committed_ms.saturating_add(CHECKPOINT_KEEP_MS)
-        };
-        stale.extend(page.rows.iter().filter(is_stale).map(|snapshot| snapshot.id));
-        after = page.next;
-        if after.is_none() {
-            break;
-        }
-    }
-    // A client may have locked a checkpoint. That must not block the rest of the collection.
-    if let Err(error) = forget(ctx, repo, &stale).await {
-        tracing::warn!(%repo, %error, "old checkpoints not forgotten");
-    }
-    Ok(())
 }
 
 /// Purges snapshots whose time in the trash is over. Returns whether there were any.

@@ -33,9 +33,11 @@ pub(super) async fn probe(
 ) -> Result<ProbeSnapshotReply, ApiError> {
     ctx.consensus.read_index().await?;
     // A snapshot that was forgotten meanwhile needs nothing.
-    let live =
-        read(ctx, move |view| view.snapshot(repo, id)?.map(|record| view.live_set(&record)).transpose());
-    let live = Arc::new(live.await?.unwrap_or_default());
+    let listed = read(ctx, move |view| {
+        view.snapshot(repo, id)?.map(|record| Ok((view.live_set(&record)?, record.label.tags))).transpose()
+    });
+    let (live, tags) = listed.await?.unwrap_or_default();
+    let live = Arc::new(live);
     let mut probe = Probe {
         ctx,
         reports,
@@ -58,7 +60,8 @@ pub(super) async fn probe(
         probe.found.unreadable_pack = Bytes::copy_from_slice(pack.as_bytes());
     }
     probe.found.degraded += probe.found.unreadable;
-    Ok(if probe.found.degraded == 0 { Default::default() } else { probe.found })
+    let found = if probe.found.degraded == 0 { Default::default() } else { probe.found };
+    Ok(ProbeSnapshotReply { tags: tags.into_iter().map(u64::from_le_bytes).collect(), ..found })
 }
 
 /// Reads the newest view off the async runtime.

@@ -414,6 +414,14 @@ enum RepositoryChange {
         /// Hash of the metadata after.
         after: String,
     },
+    /// A question about files that have left a job was answered.
+    Answer {
+        /// The departure that has the question, in hexadecimal.
+        snapshot: String,
+        /// The answer.
+        #[schemars(extend("enum" = ["accepted", "dropped", "returned"]))]
+        answer: &'static str,
+    },
 }
 
 impl RepositoryChange {
@@ -456,6 +464,9 @@ impl RepositoryChange {
                 before: before.to_string(),
                 after: after.to_string(),
             },
+            RepoAct::Answer { snapshot, answer } => {
+                Self::Answer { snapshot: snapshot.to_string(), answer: answer.as_str() }
+            }
             RepoAct::SetConfig { before, after } => {
                 Self::SetConfig { before: before.to_string(), after: after.to_string() }
             }

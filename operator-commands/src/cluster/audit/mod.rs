@@ -241,6 +241,9 @@ fn describe_repo_change(act: &RepoAct) -> String {
             format!("{now} key slots, some rewritten")
         }
         RepoAct::SetKeySlots { was, now, .. } => format!("{now} key slots instead of {was}"),
+        RepoAct::Answer { snapshot, answer } => {
+            format!("question {}: files {}", snapshot.short(), answer.as_str())
+        }
         RepoAct::SetConfig { .. } => "settings for chunking and packing replaced".into(),
         RepoAct::SetQuota { quota } => {
             let size = |max: Option<u64>| max.map_or_else(|| "none".into(), |max| Bytes(max).to_string());

@@ -502,8 +502,8 @@ pub(super) const TABLE: [Entry; 48] = [
         about: About {
             name: "SOURCE_ENCRYPTED",
             severity: Severity::Error,
-            meaning: "Within the last three days, a job found much of its source replaced by files \
-                that look encrypted.",
+            meaning: "A backup found much of its source replaced by files that look encrypted. The snapshot \
+                before it stays until you answer, or the files return.",
             metrics: &[],
             command: "farshore snapshots --tag farshore:looks-encrypted",
         },
@@ -632,12 +632,13 @@ pub(super) const TABLE: [Entry; 48] = [
         about: About {
             name: "SOURCE_COLLAPSED",
             severity: Severity::Warn,
-            meaning: "Within the last three days, a job saved less than half as much as in its run before. \
-                Retention keeps that earlier snapshot for 30 days.",
+            meaning: "A backup saved less than half as much as the one before it, which stays until you answer, \
+                or the files return.",
             metrics: &[],
             command: "farshore snapshots --tag farshore:collapsed",
         },
-        advice: "Look for deleted files, a missing disk or a dump that ended early.",
+        advice: "Look for deleted files, a missing disk or a dump that ended early. If the change is \
+            yours, run `farshore schedule drop JOB`.",
     },
     Entry {
         code: Code::MachineUnconfirmed,

@@ -66,7 +66,10 @@ impl Aged {
 
     async fn forget(&self) {
         let forget = async |(number, id): (usize, &SnapshotId)| {
-            forget_and_purge(&self.agent.repository(number), &[*id], false).await.unwrap()
+            let repository = self.agent.repository(number);
+            let departures = self.agent.client().departures(repository.id()).await.unwrap();
+            let ids = Vec::from_iter(departures.iter().map(|one| one.id).chain([*id]));
+            forget_and_purge(&repository, &ids, false).await.unwrap()
         };
         futures_util::future::join_all(self.old.iter().enumerate().map(forget)).await;
     }

@@ -561,6 +561,7 @@ impl Model {
             }
             RepoChange::SetRetention { policy } => settings.retention = policy,
             RepoChange::SetConfig { .. } => unreachable!("`live_parts.rs` tests it"),
+            RepoChange::Answer { .. } => unreachable!("`departures.rs` tests it"),
             RepoChange::SetKeySlots { expected, slots } => {
                 let known = self.repos.get_mut(&repo).expect("looked up above");
                 if slots.is_empty()
